@@ -220,7 +220,7 @@ def connectors_suspensions_and_stores_are_listed(browser: Browser) -> None:
         quorate("connect", "sources", "limit", "hr", "--max-silence", "5s", *flag)
         quorate("subject", "suspend", "user:ann", "--reason", MARKUP, "--await-enforced", *flag)
         quorate("store", "create", "replica")
-        quorate("store", "read-only", "replica", "--writer", "migration")
+        quorate("store", "read-only", "replica", "--writer", "migration", "--max-silence", "off")
 
         def is_exceeded() -> bool:
             go(browser, "stores")
@@ -234,6 +234,8 @@ def connectors_suspensions_and_stores_are_listed(browser: Browser) -> None:
         browser.sees("read-only except for the key migration", "#stores tr:has(a[href$='store=replica'])")
         browser.sees("accepted", "#stores tr:has(a[href$='store=crm'])")
         pictures(browser, "stores")
+        # Without a migration, the store would become a problem.
+        quorate("store", "promote", "replica")
 
         browser.command("Network.enable", {})
         browser.command("Network.setBlockedURLs", {"urls": ["*/sources/list"]})

@@ -57,16 +57,6 @@ def printed_undo(answer: Json) -> list[str]:
     return (answer.get("undo") or "").split()[3:]
 
 
-def copy_unless_unknown(target: Cluster, command: list[str], original: Model) -> bool:
-    """Runs a command that copies a store. No write can make a flag unknown, so it must refuse a store with such a flag."""
-    if all(row.blocked != "perhaps" for row in original.rows.values()):
-        target.run(*command)
-        return True
-    if "#blocked" not in (result := target.try_run(*command)).stderr or result.returncode == 0:
-        raise Violation("a copy with an unknown flag", f"{result}")
-    return False
-
-
 @dataclass
 class Moment:
     """A time between two steps. `allowed` is `None` once a restore or a move has lost that time."""
@@ -476,11 +466,7 @@ class World:
         try:
             new.form()
             self.past.append(Moment(rfc3339(time.time()), self.model.allowed()))
-            if not copy_unless_unknown(old, [*command, "--yes", "--switch=true"], self.model):
-                if any(bulk_check(new, at)[0] is not None for at in [None, rfc3339(time.time())]):
-                    raise Violation("an incomplete copy answers", "after a refused move")
-                old.run(*command, "--abandon")
-                return
+            old.run(*command, "--yes", "--switch=true")
             if bulk_check(old)[0] is not None:
                 raise Violation("a sealed store answers", "after a move")
             self.cluster = self.readers.cluster = self.keyed_calls.cluster = new
@@ -514,9 +500,8 @@ class World:
         target = Cluster(source.binary, Path(source.folder, f"target-{self.moves}"), environment | source.mutant())
         try:
             target.form()
-            target.run("store", "read-only", "default")
-            if not copy_unless_unknown(target, ["migrate", "from-spicedb", "--state=move.json"], self.model):
-                return
+            target.run("store", "read-only", "default", "--max-silence=15m")
+            target.run("migrate", "from-spicedb", "--state=move.json")
             compare_state(target, self.model)
             Lists(target, self.model, self.focus).compare_at_node()
             target.run("migrate", "verify")
