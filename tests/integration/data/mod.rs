@@ -3,6 +3,7 @@
 mod erasure;
 mod expiration;
 mod past;
+mod reviews;
 mod store_sizes;
 mod stores;
 mod suspensions;

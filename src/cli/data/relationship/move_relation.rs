@@ -95,8 +95,9 @@ pub(super) async fn run(connection: &ConnectionArgs, args: MoveArgs) -> Result<E
     let done = print_answer(connection.json, document, text)?;
     let source = format!("{}#{}", args.resource_type, args.relation);
     if !is_settled {
-        return Err(Failure::new(format!("something keeps writing to {source}"))
-            .hint("make all applications write the target instead, and repeat the command"));
+        return Err(Failure::new(format!("an application or an unfinished job keeps writing to {source}")).hint(
+            "make all applications write the target instead, let imports and deletions end, and repeat the command",
+        ));
     }
     if last.unmoved > 0 {
         return Err(Failure::new(format!(

@@ -180,6 +180,8 @@ fn conditions_are_put_together_on_the_way_up() {
             "      ? doc:x#viewer@group:g#member @1",
             "        ? group:g#member [b]",
             "          ? group:g#member@user:u @1",
+            "  + doc:x#paid",
+            "    + doc:x#paid@user:u @1",
             "  not ? doc:x#banned [b]",
             "    ? doc:x#banned@user:u @1",
         ],
