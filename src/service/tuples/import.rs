@@ -1,32 +1,40 @@
 //! Imports a stream of new tuples, however long, with CREATE semantics.
 //!
-//! The tuples that fit into one log entry are written atomically. A longer stream becomes several entries, each atomic,
-//! in the order of the stream: if one is refused, those before it stay, and the error has the number of their tuples. A
-//! single entry would block all other writes, and memory, for as long as the client sends.
+//! The tuples that fit into one log entry are written atomically. A longer stream becomes several entries, since a
+//! single one would block all other writes, and memory, for as long as the client sends. If a relation of the store restricts,
+//! these entries are staged as a job, and a stream that fails writes nothing. Otherwise each is written at once: if one is refused,
+//! those before it stay, and the error has the number of their tuples.
 //!
 //! An entry is refused for lack of space only if it can only grant access. The import then goes on, since later entries
 //! may have bans, and fails at its end.
 
 use std::hash::BuildHasher as _;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use foldhash::HashSet;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _};
-use quorate_consistency::Zookie;
-use quorate_core::model::{Effect, Error, ErrorCode, Revision, Tuple, TupleUpdate, UpdateKind, limits};
+use quorate_consistency::{Requirement, Zookie};
+use quorate_core::model::{Effect, Error, ErrorCode, Revision, Tuple, TupleUpdate, TypeRelation, UpdateKind, limits};
+use quorate_core::schema::JobOrder;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::sharing::Client;
+use quorate_state_machine::FeatureLevel;
 use tokio::time::timeout;
 
 use super::write::WriteTuples;
 use super::{TupleService, validation};
 use crate::Call;
 use crate::backend::is_lack_of_space;
+use crate::jobs::{JobPhase, JobService, JobStatus, StageChanges};
 
 /// An import ends if its client sends nothing for this long.
 const SENDER_TIMEOUT: Duration = Duration::from_secs(60);
+/// The longest time without a call to the job of a slow stream. With [`SENDER_TIMEOUT`], that is well before the job is discarded.
+const KEEP_ALIVE: Duration = Duration::from_millis(limits::JOB_IDLE_MS / 5);
+/// How often a call of the job is made at most, if the cluster is slow or elects a leader.
+const STEP_ATTEMPTS: usize = 5;
 /// A batch with more tuples will probably fill an entry, so it gets that room at once, and is not copied again as it grows.
 const LONG_IMPORT_TUPLES: usize = 1024;
 
@@ -62,7 +70,7 @@ impl ImportBatch {
     }
 
     fn is_full(&self) -> bool {
-        self.updates.len() >= limits::IMPORT_ENTRY_TUPLES || self.bytes >= limits::IMPORT_ENTRY_BYTES
+        self.updates.len() >= limits::job_entry_changes() || self.bytes >= limits::IMPORT_ENTRY_BYTES
     }
 }
 
@@ -77,6 +85,16 @@ struct ImportProgress {
     loaded_later: u64,
     /// The first and the last entry that was stored.
     written: Option<(Zookie, Zookie)>,
+    /// Whether the first full entry has decided if there is a job.
+    is_long: bool,
+    /// The job, until it ends. Meanwhile the counts are of staged tuples.
+    job: Option<ImportJob>,
+}
+
+struct ImportJob {
+    id: u64,
+    sequence: u64,
+    last_call: Instant,
 }
 
 impl TupleService {
@@ -104,6 +122,10 @@ impl TupleService {
                 .ok_or_else(|| Error::new(ErrorCode::ResourceExhausted, BUSY).with_effect(Effect::None))?;
             let mut progress = ImportProgress::default();
             let ended = self.import_all(call, batches, &mut progress).await;
+            let ended = match progress.job.take() {
+                Some(job) => self.end_job(call, job, ended, &mut progress).await,
+                None => ended,
+            };
             if let Some(error) = ended.err().or(progress.skipped.take()) {
                 return Err(partial_import_error(error, &progress));
             }
@@ -122,8 +144,7 @@ impl TupleService {
         progress: &mut ImportProgress,
     ) -> Result<(), Error> {
         const STALLED: &str = "no relationships arrived for too long; send them faster, or end the stream";
-        const LATE: &str = "the deadline passed before the stream of relationships ended; send the rest with a longer \
-                            deadline";
+        const LATE: &str = "the deadline passed before the stream of relationships ended; use a longer deadline";
         let mut pending = ImportBatch::default();
         loop {
             let wait = SENDER_TIMEOUT.min(call.deadline.saturating_duration_since(monotonic()));
@@ -136,8 +157,14 @@ impl TupleService {
             for tuple in batch? {
                 pending.add(tuple)?;
                 if pending.is_full() {
+                    if !std::mem::replace(&mut progress.is_long, true) {
+                        progress.job = self.begin_job(call).await?;
+                    }
                     self.create(call, std::mem::take(&mut pending), progress).await?;
                 }
+            }
+            if let Some(job) = progress.job.as_mut().filter(|job| monotonic() >= job.last_call + KEEP_ALIVE) {
+                self.stage(call, job, Vec::new(), false).await?;
             }
         }
         self.create(call, pending, progress).await
@@ -148,12 +175,18 @@ impl TupleService {
         if count == 0 {
             return Ok(());
         }
-        let request = WriteTuples { updates: pending.updates, ..WriteTuples::default() };
-        match self.propose_write(self.step_of_import(call), request).await {
-            Ok(receipt) => {
+        let stored = match &mut progress.job {
+            Some(job) => self.stage(call, job, pending.updates, false).await.map(|_| None),
+            None => {
+                let request = WriteTuples { updates: pending.updates, ..WriteTuples::default() };
+                self.propose_write(self.step_of_import(call), request).await.map(|receipt| Some(receipt.zookie))
+            }
+        };
+        match stored {
+            Ok(zookie) => {
                 let loaded = if progress.skipped.is_some() { &mut progress.loaded_later } else { &mut progress.loaded };
                 *loaded += count;
-                progress.written = Some((progress.written.map_or(receipt.zookie, |(first, _)| first), receipt.zookie));
+                progress.written = zookie.map(|last| (progress.written.map_or(last, |(first, _)| first), last));
             }
             Err(error) if is_lack_of_space(&error) => _ = progress.skipped.get_or_insert(error),
             Err(error) => return Err(error),
@@ -161,9 +194,125 @@ impl TupleService {
         Ok(())
     }
 
+    /// Begins a job, unless the order of new tuples does not matter in this store, or the cluster has no jobs yet.
+    async fn begin_job(&self, call: Call) -> Result<Option<ImportJob>, Error> {
+        let call = self.step_of_import(call);
+        let read_context = self.backend.read_context(call, Requirement::FullyConsistent).await?;
+        if self.backend.views()?.level() < FeatureLevel::STAGED_JOBS {
+            return Ok(None);
+        }
+        let restricts = move || {
+            let versions = read_context.versions_in_use()?;
+            let order = JobOrder::of(versions.iter().map(|ready| ready.schema()));
+            let mut definitions = versions.iter().flat_map(|ready| ready.schema().definitions.values());
+            Ok(definitions.any(|definition| {
+                definition.members.iter().filter(|(_, member)| member.written().is_some()).any(|(name, _)| {
+                    order.may_restrict(&TypeRelation { object_type: definition.name.clone(), relation: name.clone() })
+                })
+            }))
+        };
+        if !self.backend.pool.run(call.deadline, restricts).await? {
+            return Ok(None);
+        }
+        let begun = JobService::new(&self.backend).begin(call, String::new()).await?;
+        Ok(Some(ImportJob { id: begun.id, sequence: 0, last_call: monotonic() }))
+    }
+
+    async fn stage(
+        &self,
+        call: Call,
+        job: &mut ImportJob,
+        updates: Vec<TupleUpdate>,
+        ends: bool,
+    ) -> Result<JobStatus, Error> {
+        let changes = StageChanges { job: job.id, sequence: job.sequence, updates, ends, ..StageChanges::default() };
+        let jobs = JobService::new(&self.backend);
+        let status = self.repeat_step(call, |step| jobs.stage(step, changes.clone())).await?;
+        (job.sequence, job.last_call) = (job.sequence + 1, monotonic());
+        unless_discarded(status)
+    }
+
+    /// Makes a call of a job, which may be repeated. A client would have to send its whole stream again.
+    async fn repeat_step<'a>(
+        &self,
+        call: Call,
+        step: impl Fn(Call) -> BoxFuture<'a, Result<JobStatus, Error>>,
+    ) -> Result<JobStatus, Error> {
+        let mut attempts = 1;
+        loop {
+            match step(self.step_of_import(call)).await {
+                Err(error) if is_late(&error) && attempts < STEP_ATTEMPTS && monotonic() < call.deadline => {
+                    attempts += 1
+                }
+                answer => return answer,
+            }
+        }
+    }
+
+    /// Publishes the job of a stream that has ended, and discards that of a stream that has failed.
+    async fn end_job(
+        &self,
+        call: Call,
+        mut job: ImportJob,
+        streamed: Result<(), Error>,
+        progress: &mut ImportProgress,
+    ) -> Result<(), Error> {
+        let jobs = JobService::new(&self.backend);
+        if let Err(mut error) = streamed {
+            *progress = ImportProgress::default();
+            // The deadline of the import may have passed. If this fails, the job is discarded once it has been idle.
+            let deadline = monotonic() + self.backend.limits.request_timeout;
+            let _ = jobs.abandon(Call { deadline, ..call }, job.id).await;
+            if error.code == ErrorCode::OutcomeUnknown {
+                error = Error::new(ErrorCode::Unavailable, "no majority confirmed a part of the stream in time");
+            }
+            error.message.push_str("; no relationship of the stream was imported, so send all of them again");
+            return Err(error.with_effect(Effect::None));
+        }
+        let published = async {
+            let mut status = self.stage(call, &mut job, Vec::new(), true).await?;
+            loop {
+                if let Some(last) = status.zookie.filter(|_| status.phase == JobPhase::Published) {
+                    let before = status.zookie_before;
+                    let first = Zookie { revision: Revision::new(before.revision.index() + 1), ..before };
+                    return Ok::<_, Error>((first, last));
+                }
+                if monotonic() >= call.deadline {
+                    return Err(Error::new(ErrorCode::DeadlineExceeded, "the deadline has passed"));
+                }
+                status = unless_discarded(self.repeat_step(call, |step| jobs.wait(step, job.id)).await?)?;
+            }
+        };
+        match published.await {
+            Ok(written) => {
+                progress.written = (progress.loaded + progress.loaded_later > 0).then_some(written);
+                Ok(())
+            }
+            Err(error) => {
+                *progress = ImportProgress::default();
+                let message = format!(
+                    "the stream has arrived, and the cluster imports all of it or none; read before you send it again: {}",
+                    error.message
+                );
+                Err(Error::new(ErrorCode::OutcomeUnknown, message))
+            }
+        }
+    }
+
     /// The call for one step of an import, which has at most the time of one request.
     fn step_of_import(&self, call: Call) -> Call {
         Call { deadline: call.deadline.min(monotonic() + self.backend.limits.request_timeout), ..call }
+    }
+}
+
+fn is_late(error: &Error) -> bool {
+    matches!(error.code, ErrorCode::OutcomeUnknown | ErrorCode::DeadlineExceeded | ErrorCode::Unavailable)
+}
+
+fn unless_discarded(status: JobStatus) -> Result<JobStatus, Error> {
+    match status.phase {
+        JobPhase::Discarded => Err(Error::new(ErrorCode::WrongState, "the job of the import was abandoned")),
+        JobPhase::Staging | JobPhase::Publishing | JobPhase::Published => Ok(status),
     }
 }
 
