@@ -86,7 +86,7 @@ async fn a_repeated_migration_from_openfga_keeps_the_changes_after_the_cutover()
     new.done(&format!("{migrate} --state fresh --replace")).await;
     assert_eq!(new.users().await, ["bob", "leaver"]);
     new.done("relationship touch doc:1#viewer@user:stray --store wiki").await;
-    new.done("store read-only wiki").await;
+    new.done("store read-only wiki --max-silence off").await;
     new.done(&format!("{migrate} --state fresh")).await;
     assert_eq!(new.users().await, ["bob", "leaver"], "a read-only copy is repaired");
 }
