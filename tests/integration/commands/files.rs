@@ -13,7 +13,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tempfile::TempDir;
 
-use crate::harness::{Client, Cluster, KEY, Ran, binary, eventually, filter, fully, run, run_at, run_command};
+use crate::harness::{Client, Cluster, KEY, Ran, SCHEMA, binary, eventually, filter, fully, run, run_at, run_command};
 
 const DONE: Option<i32> = Some(0);
 const FAILED: Option<i32> = Some(1);
@@ -122,7 +122,7 @@ async fn every_output_format_of_relationships_can_be_imported() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_import_names_an_invalid_line_and_keeps_the_lines_before_it() {
+async fn an_import_names_an_invalid_line_and_keeps_the_lines_before_it_only_if_none_can_restrict() {
     let cluster = Cluster::form(1).await;
     let directory = Directory::new();
     let line = |n: u32| match n {
@@ -134,7 +134,12 @@ async fn an_import_names_an_invalid_line_and_keeps_the_lines_before_it() {
     let wrong = import(&["--batch", "500", "--in-flight", "1"]).await;
     assert_eq!(wrong.code, FAILED, "{wrong:?}");
     assert!(wrong.err.contains("error: line 1234: subjects of type `document`"), "{wrong:?}");
-    assert!(wrong.err.contains("--skip 1233"), "{wrong:?}");
+    assert!(wrong.err.contains("nothing was written") && !wrong.err.contains("--skip"), "{wrong:?}");
+    assert_eq!(documents(&cluster.client(0)).await.len(), 0);
+
+    cluster.client(0).write_schema(&SCHEMA.replace(" - banned", "")).await.unwrap();
+    let wrong = import(&["--batch", "500", "--in-flight", "1"]).await;
+    assert!(wrong.err.contains("error: line 1234: ") && wrong.err.contains("--skip 1233"), "{wrong:?}");
     assert_eq!(documents(&cluster.client(0)).await.len(), 1233);
     assert_eq!(import(&["--skip", "1234"]).await.code, DONE);
     assert_eq!(documents(&cluster.client(0)).await.len(), 2499);
@@ -154,6 +159,8 @@ async fn an_import_names_an_invalid_line_and_keeps_the_lines_before_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_import_that_is_interrupted_says_how_to_go_on() {
     let cluster = Cluster::form(1).await;
+    // Otherwise nothing is written before the input ends.
+    cluster.client(0).write_schema(&SCHEMA.replace(" - banned", "")).await.unwrap();
     let mut command = binary();
     command.args(["relationship", "import", "-", "--batch", "10"]);
     command.args(["--endpoint", &cluster.nodes[0].client_address, "--key", KEY]);

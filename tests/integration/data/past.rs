@@ -360,7 +360,11 @@ async fn a_deletion_and_an_import_are_taken_back_by_the_command_that_they_print(
     assert_eq!(before.trim(), "payment:3#approver@user:ada");
     std::fs::write(&file, "group:a#member@user:b\ngroup:b#member@user:b\npayment:3#approver@user:ada\nwrong\n")
         .unwrap();
-    let failed = quorate(cluster, KEY, &format!("relationship import {} --batch 1", file.display())).await;
+    let import = format!("relationship import {} --batch 1", file.display());
+    let failed = quorate(cluster, KEY, &import).await;
+    assert!(failed.code == Some(2) && all().await == before, "the wrong line may be a ban: {failed:?}");
+    cluster.client(0).write_schema(&SCHEMA.replace(" - banned", "")).await.unwrap();
+    let failed = quorate(cluster, KEY, &import).await;
     assert!(failed.code == Some(2) && all().await != before, "{failed:?}");
     let undo = undo_of(&failed);
     done(cluster, KEY, &format!("{} --yes", undo.lines().next().unwrap())).await;

@@ -53,7 +53,7 @@ async fn an_import_that_stops_at_the_limit_says_how_much_it_wrote_and_how_to_und
         let undone = run_at(&cluster, 0, &words).await;
         assert_eq!((undone.code, stored().await), (Some(0), 1), "{undone:?}");
     };
-    // Only the last batch or entry can take access away, so only that one is written.
+    // Only the last line, or the last entry of a stream, can take access away, so only that one is written.
     let lines =
         |grants: usize| (0..grants).map(|n| viewer(&n.to_string())).chain(["document:a#banned@user:eve".to_owned()]);
 
@@ -63,8 +63,8 @@ async fn an_import_that_stops_at_the_limit_says_how_much_it_wrote_and_how_to_und
     let ran = run_at(&cluster, 0, &["relationship", "import", file.to_str().unwrap(), "--json"]).await;
     let error: serde_json::Value = serde_json::from_str(ran.err.lines().last().unwrap()).expect("JSON");
     let error = &error["error"];
-    assert_eq!((ran.code, error["relationships"].as_u64(), stored().await), (Some(1), Some(501), 502), "{ran:?}");
-    assert!(!ran.err.contains("nothing was written") && ran.err.contains("501 relationships were written"), "{ran:?}");
+    assert_eq!((ran.code, error["relationships"].as_u64(), stored().await), (Some(1), Some(1), 2), "{ran:?}");
+    assert!(!ran.err.contains("nothing was written") && ran.err.contains("1 relationship was written"), "{ran:?}");
     undo(error["undo"].as_str().expect("a command")).await;
 
     let import = async |lines: Vec<String>| {

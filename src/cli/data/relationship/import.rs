@@ -320,7 +320,8 @@ fn explain_staging(stop: StagingStop, args: &ImportArgs, unit: &str, staging: &S
     let failure = match stop {
         StagingStop::Line(error) => explain(ImportStop::Line(error)),
         StagingStop::Refused(refused) => explain(ImportStop::Refused(refused)),
-        StagingStop::Failed(error) => Failure::from(error),
+        StagingStop::Conflict(conflict) => Failure::new(format!("{unit} {}: {}", conflict.line, conflict.problem)),
+        StagingStop::Failed(failure) => failure,
     };
     let failure = failure.without(NOTHING_WRITTEN);
     if staging.has_ended { failure.and(MAY_BE_PUBLISHED).hint(REPEAT) } else { failure.and("nothing was written") }

@@ -1,4 +1,4 @@
-//! The checks of `quorate relationship import --dry-run` that depend on the cluster's data: set-valued attributes that
+//! The checks of `quorate relationship import --dry-run`, and of staged lines, that depend on the cluster's data: set-valued attributes that
 //! would get too large, and relations that a source (a connector's database or topics) owns and that nothing else may
 //! write.
 
@@ -58,6 +58,10 @@ impl WrittenRelations {
             added.push((value.to_owned(), line));
             self.values += 1;
         }
+    }
+
+    pub(super) fn has_sets(&self) -> bool {
+        self.values > 0
     }
 
     /// The conflicts with what the cluster has, in the order of the file.

@@ -20,6 +20,7 @@ use quorate_wire::authzed::v1::{WatchKind, WatchRequest, WriteRelationshipsReque
 use tokio::runtime::Handle;
 
 use super::import_batches::{self, WrittenBatch};
+use super::import_conflicts::{Conflict, WrittenRelations};
 use super::import_split::{LaterGrants, StagedLines, filter_of};
 use super::import_stats::ImportStats;
 use super::narrow::{self, RefusedBatch};
@@ -52,8 +53,10 @@ pub(super) enum StagingStop {
     /// At a line that is not a relationship.
     Line(LineError),
     Refused(RefusedBatch),
+    /// The lines do not fit the stored relationships.
+    Conflict(Conflict),
     /// The job failed as a whole.
-    Failed(CallError),
+    Failed(Failure),
 }
 
 /// What the first part has written.
@@ -72,6 +75,7 @@ pub(super) struct Staging<'a> {
     order: Arc<StoreOrder>,
     later: Arc<Mutex<LaterGrants>>,
     job: Job,
+    relations: WrittenRelations,
     /// The lines that are staged.
     pub(super) summary: ImportStats,
     /// The number of their relationships, without values that a later one has replaced.
@@ -99,6 +103,7 @@ impl<'a> Staging<'a> {
             order: Arc::new(order),
             later: Arc::default(),
             job: Job::new(cluster, PATIENCE),
+            relations: WrittenRelations::default(),
             summary: ImportStats::new(skip),
             count: 0,
             skipped: None,
@@ -123,7 +128,7 @@ impl<'a> Staging<'a> {
         let mut held = None;
         loop {
             let next = self.job.while_waiting(tokio::time::timeout(PROGRESS_INTERVAL, batches.next())).await;
-            match next.map_err(StagingStop::Failed)? {
+            match next.map_err(|error| StagingStop::Failed(error.into()))? {
                 Ok(None) => break,
                 Ok(Some(Ok(batch))) => {
                     self.has_records = true;
@@ -151,8 +156,9 @@ impl<'a> Staging<'a> {
             return Ok(written);
         }
         self.stage(&last).await?;
+        self.check_sets().await?;
         self.has_ended = true;
-        let published = self.job.publish(&bar).await.map_err(StagingStop::Failed)?;
+        let published = self.job.publish(&bar).await.map_err(|error| StagingStop::Failed(error.into()))?;
         bar.finish_and_clear();
         Ok(published.map_or(StagedWrite::Nothing, StagedWrite::Job))
     }
@@ -180,7 +186,23 @@ impl<'a> Staging<'a> {
         }
     }
 
+    /// Refuses a set that gets too large. The cluster compares each staged batch only with the stored values.
+    async fn check_sets(&mut self) -> Result<(), StagingStop> {
+        if !self.relations.has_sets() {
+            return Ok(());
+        }
+        let conflicts = self.job.while_waiting(std::mem::take(&mut self.relations).conflicts(self.connection)).await;
+        let conflicts =
+            conflicts.map_err(Failure::from).and_then(|conflicts| conflicts).map_err(StagingStop::Failed)?;
+        conflicts.into_iter().next().map_or(Ok(()), |conflict| Err(StagingStop::Conflict(conflict)))
+    }
+
     async fn stage(&mut self, batch: &Batch<Tuple>) -> Result<(), StagingStop> {
+        if let Some(schema) = self.order.schema() {
+            for (line, tuple) in batch.lines.iter().zip(&batch.items) {
+                self.relations.add(schema, *line, &tuple.key);
+            }
+        }
         let (connection, values, job, count) = (self.connection, self.values, &self.job, &Mutex::new(0));
         let stage = |items: Vec<Tuple>| async move {
             let (began, updates) = (Instant::now(), touches(connection, values, items).await.updates);
