@@ -77,7 +77,7 @@ impl RequireKey {
         method: Option<&'static Method>,
     ) -> Result<Admission, Status> {
         if let Some(UnverifiedKey(status)) = extensions.get() {
-            return Err(status.clone());
+            return Err(with_effect(status.clone(), headers, method));
         }
         let holder = self.admit(extensions, headers, method)?;
         let owner = || Some(connection_owner(holder.name.clone(), method));
@@ -86,9 +86,8 @@ impl RequireKey {
             return Err(to_status(Error::new(ErrorCode::Unavailable, FULL)));
         }
         let store = presumed_store(headers, holder.presumed_stores());
-        let admitted = self.quotas.begin(&holder, store, method).map_err(to_status).map_err(|status| {
-            WriteCall::of(method, headers).and_then(|write| write.explained(&status)).unwrap_or(status)
-        })?;
+        let admitted = self.quotas.begin(&holder, store, method);
+        let admitted = admitted.map_err(|error| with_effect(to_status(error), headers, method))?;
         let rates = self.quotas.stores();
         let may_copy_suspensions = method.is_some_and(|method| method.has(crate::methods::Property::CopiesSuspensions))
             && self.keyring.admit(bearer(headers), Scope::Suspend).is_ok();
@@ -189,7 +188,7 @@ impl RequireKey {
             Err(denied) => {
                 let (known, known_token) = match &denied {
                     // Nobody was refused: the client asks another node.
-                    Denied::Undecided(error) => return Err(to_status(error.clone())),
+                    Denied::Undecided(error) => return Err(with_effect(to_status(error.clone()), headers, method)),
                     Denied::Scope { name, .. } | Denied::Expired { name, .. } => (Some(name.clone()), None),
                     Denied::TokenScope { token, .. } => (None, Some(Arc::clone(token))),
                     Denied::Missing | Denied::Wrong | Denied::Token(_) => (None, None),
@@ -232,6 +231,11 @@ impl RequireKey {
     pub(crate) fn recorder(&self) -> &Recorder {
         &self.recorder
     }
+}
+
+/// The refusal of a request; that of a write says whether it may have had an effect.
+pub(crate) fn with_effect(status: Status, headers: &HeaderMap, method: Option<&Method>) -> Status {
+    WriteCall::of(method, headers).and_then(|write| write.explained(&status)).unwrap_or(status)
 }
 
 impl Middleware<Body> for RequireKey {

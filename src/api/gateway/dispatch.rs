@@ -28,7 +28,7 @@ use super::lines::LineFormat;
 use super::routes::GatewayCall;
 use super::{body, json};
 use crate::audit::PeerAddress;
-use crate::auth::{Admission, RequireKey};
+use crate::auth::{Admission, RequireKey, with_effect};
 use crate::deadline::{Arrival, arrival};
 use crate::methods::CallKind;
 use crate::middleware::WithMiddleware;
@@ -89,6 +89,12 @@ impl Gateway {
         response
     }
 
+    async fn admit(&self, method: &GatewayCall, parts: &Parts) -> Result<Admission, Status> {
+        let awaited = self.key.await_key(&parts.headers).await;
+        awaited.map_err(|status| with_effect(status, &parts.headers, method.called))?;
+        self.key.begin(&parts.headers, &parts.extensions, method.called)
+    }
+
     /// Answers a request in the format of another protocol: `parse` makes the message from its body.
     pub(super) async fn ask(
         &self,
@@ -97,8 +103,7 @@ impl Gateway {
         body: Body,
         parse: impl FnOnce(MessageDescriptor, &[u8], &mut MemoryShare) -> Result<DynamicMessage, Status> + Send + 'static,
     ) -> Result<ResponseMessages, Status> {
-        self.key.await_key(&parts.headers).await?;
-        let admitted = self.key.begin(&parts.headers, &parts.extensions, method.called)?;
+        let admitted = self.admit(method, parts).await?;
         let memory = self.memory.of(admitted.permit.client());
         let query = body::one_as(method.descriptor.input(), body, &memory, parse).await?;
         self.call(method, parts, admitted, stream::iter([Ok(query)]).boxed()).await
@@ -113,8 +118,7 @@ impl Gateway {
         body: Body,
         fault: &BodyError,
     ) -> Result<(Admission, RequestMessages), Status> {
-        self.key.await_key(&parts.headers).await?;
-        let admitted = self.key.begin(&parts.headers, &parts.extensions, method.called)?;
+        let admitted = self.admit(method, parts).await?;
         let memory = self.memory.of(admitted.permit.client());
         let message = method.descriptor.input();
         if method.descriptor.is_client_streaming() {

@@ -116,9 +116,9 @@ fn hint(code: Code, reason: Option<&str>) -> Option<&'static str> {
                 "use a key with this scope; `quorate key list` shows what keys can do, `quorate key create` creates one",
             )
         }
-        (Code::PermissionDenied, _) => {
-            Some("the node does not know this key: see [client] keys and key_file in its configuration")
-        }
+        (Code::PermissionDenied, _) => Some(
+            "the node does not know this key: see `quorate key list --cluster`, and its [client] keys and key_file",
+        ),
         (_, Some("ATTEMPT_TO_RECREATE_RELATIONSHIP")) => {
             Some("`quorate relationship touch` writes a relationship whether or not it exists")
         }
