@@ -12,6 +12,8 @@
 //! by compare-and-set. So a repeated command finds its step, and a killed command's delayed change of state has no effect.
 //! Each run gives a unique reason for its calls, and the target takes writes only from the run that last set its state.
 
+mod keys;
+
 use std::io::{self, IsTerminal as _};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -30,6 +32,7 @@ use quorate_wire::metadata;
 use quorate_wire::quorate::v1::StoreState::{Open, Paused, Receiving, Sealed};
 use quorate_wire::quorate::v1::{self as wire, ListPointsRequest, Store, TypeMode};
 
+use self::keys::OnConflict;
 use crate::destination::{Destination, is_schema_conflict};
 use crate::from_spicedb::{ReplicationArgs, replicate};
 use crate::moved_state::MovedStateCopy;
@@ -44,7 +47,8 @@ Examples:
   quorate store move acme --to https://two.internal:50051 --switch ./route-acme-to-two
   quorate store move acme --to https://two.internal:50051 --abandon
 
-Name the clusters themselves, not their proxy. The keys need the scopes read, write, schema, suspend, audit and admin. After \
+Name the clusters themselves, not their proxy. The keys need the scopes read, write, schema, suspend, audit and admin, and \
+at the target each scope of the store's cluster keys, which move with the store. After \
 any interruption, repeat the command. The command of --switch gets the variables MOVED_STORE_NAME and MOVED_STORE_ID, and may \
 run more than once. docs/operate/scaling-out.md describes a whole move.";
 const REPEAT: &str = "repeat the command to continue, or add --abandon";
@@ -140,6 +144,7 @@ impl MoveArgs {
         }
         move_checks::require_movable(source).await?;
         store_parts::report_move(&source.calls).await?;
+        keys::report_unmovable(source).await?;
         if !(self.yes || io::stdin().is_terminal() && confirm(&format!("Move the store {name}?"))?) {
             return Err(Failure::new("the store was not moved").hint("add --yes to start without asking"));
         }
@@ -258,6 +263,7 @@ impl StoreMove {
         note("copying the store");
         // These come first, since the target has limits for them.
         self.copy_restrictions().await?;
+        keys::copy(&self.source, &self.target, OnConflict::Fail).await?;
         let mut state = MovedStateCopy::begin(&self.source, &self.target).await?;
         // A store may be above its limit.
         self.set_limit(None).await?;
@@ -342,8 +348,9 @@ impl StoreMove {
         }
     }
 
-    /// Copies suspensions, floors, enforcement modes and the limit. The target must have all relationships.
+    /// Copies keys, suspensions, floors, enforcement modes and the limit. The target must have all relationships.
     async fn copy_settings(&self) -> Result<(), Failure> {
+        keys::copy(&self.source, &self.target, OnConflict::Warn).await?;
         self.copy_restrictions().await?;
         let (source, target) = (&self.source.calls, &self.target.calls);
         let list = |side| retry(side, PATIENCE, async |node| node.edges().list_points(ListPointsRequest {}).await);

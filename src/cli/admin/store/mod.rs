@@ -110,7 +110,7 @@ const CREATE_EXAMPLES: &str = "\
 Examples:
   quorate store create acme
   quorate schema write schema.zed --store acme
-  quorate key create acme-app --scope read,write --store acme
+  quorate key create acme-app --cluster --scope read,write --store acme
 
 The key needs the scope `admin`. A new store has no schema. The command prints its id, which never changes and is never \
 reused.";
@@ -124,12 +124,19 @@ struct CreateArgs {
     /// Schema language of the store
     #[arg(long, value_name = "LANGUAGE", default_value = "spicedb")]
     language: String,
+    /// Take the name of a deleted store although a key in the key file names it, and so reaches the new store
+    #[arg(long)]
+    reuse_name: bool,
 }
 
 async fn create(connection: &ConnectionArgs, args: CreateArgs) -> Result<Exit, Failure> {
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
-    let request =
-        CreateStoreRequest { name: args.name.to_string(), language: args.language, ..CreateStoreRequest::default() };
+    let request = CreateStoreRequest {
+        name: args.name.to_string(),
+        language: args.language,
+        reuse_name: args.reuse_name,
+        ..CreateStoreRequest::default()
+    };
     let answer = cluster.write(async |node| node.stores().create_store(request.clone()).await).await?;
     let store = require_store(answer.store)?;
     let mut document = to_json(&store);
