@@ -225,6 +225,14 @@ def changes_appear_as_they_happen(browser):
     browser.sees(json.dumps({"wanted": MARKUP}, separators=(",", ":")), ".changes")
 
 
+def an_administrator_sees_the_cluster_keys(browser):
+    quorate("key", "create", "<b>hr</b>", "--cluster", "--scope=write", "--only-relation=org#member", "--expires=1d", "--reason=HR-7")
+    page(browser, "keys")
+    for text in ("<b>hr</b>", "only-relation org#member", "soon", "HR-7"):
+        browser.sees(text, "tr[data-key]")
+    quorate("key", "remove", "<b>hr</b>", "--cluster")
+
+
 def enforcement_points_show_their_state_and_mode(browser):
     page(browser, "points")
     browser.sees("This store has none", "main")
@@ -441,6 +449,7 @@ STEPS = (
     a_condition_says_what_it_needs,
     invalid_checks_show_their_errors,
     changes_appear_as_they_happen,
+    an_administrator_sees_the_cluster_keys,
     enforcement_points_show_their_state_and_mode,
     workbench.the_access_page_lists_subjects_with_their_paths,
     workbench.a_query_names_no_consistency_unless_one_is_chosen,

@@ -53,6 +53,7 @@ pub(super) static ASSETS: LazyLock<Vec<Asset>> = LazyLock::new(|| {
         ("/assets/records.js", SCRIPT, include_bytes!("assets/records.js")),
         ("/assets/changes.js", SCRIPT, include_bytes!("assets/changes.js")),
         ("/assets/undo.js", SCRIPT, include_bytes!("assets/undo.js")),
+        ("/assets/keys.js", SCRIPT, include_bytes!("assets/keys.js")),
         ("/assets/points.js", SCRIPT, include_bytes!("assets/points.js")),
         ("/assets/stores.js", SCRIPT, include_bytes!("assets/stores.js")),
         ("/assets/playground.css", STYLE, include_bytes!("assets/playground.css")),

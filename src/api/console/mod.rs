@@ -23,9 +23,11 @@ use crate::auth::RequireKey;
 use crate::gateway;
 
 /// The calls that the pages make. All of them only read: the console can change nothing, whatever key is typed in. The
-/// list of suspensions needs the scope `suspend`, the rows of a source need `connect`, and the others need `read`.
+/// list of suspensions needs the scope `suspend`, the rows of a source need `connect`, the cluster keys
+/// need `admin`, and the others need `read`.
 pub(super) const CALLS: &[&str] = &[
     "/quorate/v1/cluster/overview",
+    "/quorate/v1/keys/list",
     "/quorate/v1/points/list",
     "/quorate/v1/relationships/log",
     "/quorate/v1/sources/list",

@@ -76,6 +76,7 @@ async fn the_console_offers_no_call_that_writes() {
         let method = methods::Method::at(&grpc_path).expect("a served call");
         let scope = match method.name {
             "ListSuspensions" => Scope::Suspend,
+            "ListKeys" => Scope::Admin,
             "ReadSourceRows" => Scope::Connect,
             _ => Scope::Read,
         };

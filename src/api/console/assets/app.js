@@ -8,6 +8,7 @@ import { clusterPage } from "./cluster.js";
 import { alarm, counted, fillWith, h, morph, quiet } from "./dom.js";
 import { explainPage } from "./explain.js";
 import { forgetScopes } from "./form.js";
+import { keysPage } from "./keys.js";
 import { here, linkTo } from "./link.js";
 import { admit, findStore, loginPage, refusalText } from "./login.js";
 import { outageNotice } from "./outage.js";
@@ -36,6 +37,7 @@ const PAGES = {
   changes: { name: "Changes", open: changesPage },
   points: { name: "Enforcement", open: pointsPage },
   stores: { name: "Stores", open: storesPage },
+  keys: { name: "Keys", open: keysPage },
   runbook: { name: "Runbook", open: runbookPage, isOfCluster: true, isUnlisted: true },
 };
 
@@ -57,8 +59,8 @@ function show(open, context) {
 
 const showNotice = (...children) => show((root) => fillWith(root, children));
 
-/** A key that is bound to stores sees all but the cluster. */
-const mayOpen = (page) => Object.hasOwn(PAGES, page) && (page !== "cluster" || Boolean(session.state.look));
+/** A key that is bound to stores sees all but the cluster and its keys. */
+const mayOpen = (page) => Object.hasOwn(PAGES, page) && (!["cluster", "keys"].includes(page) || Boolean(session.state.look));
 
 /** Puts a store into the address. */
 function nameStore(name) {
