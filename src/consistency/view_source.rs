@@ -9,6 +9,7 @@ use futures::{FutureExt as _, TryFutureExt as _};
 use quorate_core::model::{
     Error, Floors, Lineage, Revision, SilenceLimit, StoreId, SuspensionHistory, TimeBounds, TimestampMs,
 };
+use quorate_raft::PreviousCluster;
 use quorate_state_machine::{FeatureLevel, Shadow, StoreJobs};
 use quorate_storage::recent_changes::TrackedView;
 use quorate_storage::store::{KeyValues, ReadView, RequestIndex, StoreCatalog};
@@ -130,6 +131,11 @@ pub trait ViewSource: Send + Sync {
     /// closed: its answers let nobody in.
     fn is_closed(&self) -> bool {
         false
+    }
+
+    /// The clusters that this one replaces, the oldest first.
+    fn previous_clusters(&self) -> Result<Vec<PreviousCluster>, Error> {
+        Ok(Vec::new())
     }
 
     /// Determines the relation of a zookie to this cluster.

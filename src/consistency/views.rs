@@ -402,6 +402,10 @@ impl ViewSource for ReplicaViews {
         self.settings.borrow().is_closed
     }
 
+    fn previous_clusters(&self) -> Result<Vec<PreviousCluster>, Error> {
+        Ok(previous_clusters(&*self.store)?)
+    }
+
     fn zookie_origin(&self, zookie: Zookie) -> Result<ZookieOrigin, Error> {
         if zookie.lineage == self.lineage {
             return Ok(ZookieOrigin::Shared);

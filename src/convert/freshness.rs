@@ -139,7 +139,7 @@ impl RequiredFreshness {
     /// Adds the zookies and full consistency to the headers of another request, so that they hold whatever mode its message has.
     pub fn add_to(&self, metadata: &mut MetadataMap) {
         if let Some(zookies) = &self.zookies {
-            metadata.insert(metadata::ZOOKIE, zookies.to_string().parse().expect("a decoded token is plain text"));
+            metadata.insert(metadata::ZOOKIE, zookies.to_header().parse().expect("a decoded token is plain text"));
         }
         if self.is_full {
             metadata.insert(metadata::CONSISTENCY, MetadataValue::from_static("full"));

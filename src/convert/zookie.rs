@@ -76,6 +76,13 @@ impl From<ZookieError> for Error {
 }
 
 impl Zookie {
+    /// The error for a zookie whose state has a change that a failback has discarded.
+    pub fn discarded() -> Error {
+        const MESSAGE: &str = "the zookie names a state with changes that were never copied to the new primary, and were \
+                               discarded at a failback. Repeat the change, or read again without the zookie, and use the new one";
+        Error::new(ErrorCode::ZookieFromFuture, MESSAGE)
+    }
+
     pub fn version(&self) -> u8 {
         if self.store == StoreId::DEFAULT { VERSION } else { VERSION_WITH_STORE }
     }

@@ -10,12 +10,16 @@ use quorate_core::model::{Error, ErrorCode, limits};
 use crate::{Zookie, ZookieError};
 
 const SEPARATOR: char = ',';
+/// About half of the bytes that the headers of a request may have.
+const OLDER_IN_HEADER: usize = 200;
 
 /// What one or more tokens demand.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ZookieList {
     /// The newest zookie of each log. Indexes of different logs do not compare.
     newest: Vec<Zookie>,
+    /// The others. They demand no fresher state, but a failback may have discarded the change that one of them names.
+    older: Vec<Zookie>,
     /// One of the tokens of SpiceDB, which all mean full consistency.
     of_spicedb: Option<String>,
 }
@@ -24,7 +28,7 @@ impl ZookieList {
     /// Reads a token, or several with commas between them.
     pub fn decode(text: &str) -> Result<Self, Error> {
         let is_several = text.contains(SEPARATOR);
-        let mut list = Self { newest: Vec::new(), of_spicedb: None };
+        let mut list = Self { newest: Vec::new(), older: Vec::new(), of_spicedb: None };
         for (index, token) in text.split(SEPARATOR).enumerate() {
             if index == limits::ZOOKIES_PER_REQUEST {
                 let message = format!("there are more than {index} zookies; send each once, or ask about less");
@@ -55,7 +59,8 @@ impl ZookieList {
 
     fn add(&mut self, zookie: Zookie) {
         match self.newest.iter_mut().find(|known| (known.lineage, known.shard) == (zookie.lineage, zookie.shard)) {
-            Some(known) if known.revision < zookie.revision => *known = zookie,
+            Some(known) if known.revision < zookie.revision => self.older.push(std::mem::replace(known, zookie)),
+            Some(known) if known.revision > zookie.revision => self.older.push(zookie),
             Some(_) => {}
             None => self.newest.push(zookie),
         }
@@ -63,8 +68,19 @@ impl ZookieList {
 
     /// What both lists demand.
     pub(crate) fn join(mut self, other: Self) -> Self {
-        other.newest.into_iter().for_each(|zookie| self.add(zookie));
-        Self { newest: self.newest, of_spicedb: self.of_spicedb.or(other.of_spicedb) }
+        other.all().for_each(|zookie| self.add(zookie));
+        Self { newest: self.newest, older: self.older, of_spicedb: self.of_spicedb.or(other.of_spicedb) }
+    }
+
+    /// Every zookie, also those that a newer one of the same log follows.
+    pub fn all(&self) -> impl Iterator<Item = Zookie> {
+        self.newest.iter().chain(&self.older).copied()
+    }
+
+    /// The value of a header that passes the list on. It has the older zookies too, unless they are too many for a header.
+    pub(crate) fn to_header(&self) -> String {
+        let older = self.older.iter().filter(|_| self.older.len() <= OLDER_IN_HEADER).map(Zookie::encode);
+        std::iter::once(self.to_string()).chain(older).collect::<Vec<_>>().join(",")
     }
 
     /// The newest zookie of each log.

@@ -53,22 +53,29 @@ impl Shared {
             Freshness::AtLeast(token) => token,
         };
         // A node decides about tokens of SpiceDB or of another cluster: it may be set to refuse them.
-        let wanted = ZookieList::decode(token).map_err(NoAnswer::Wrong)?.sole().ok_or(NoAnswer::NotFresh)?;
+        let zookies = ZookieList::decode(token).map_err(NoAnswer::Wrong)?;
+        let wanted = zookies.sole().ok_or(NoAnswer::NotFresh)?;
         let lineage = self.state.load().as_ref().ok_or(NoAnswer::Unavailable)?.zookie.lineage;
         if wanted.lineage != lineage {
             return Err(NoAnswer::NotFresh);
         }
         let has_arrived = |index: &u64| Revision::new(*index) >= wanted.revision;
         // Most clients ask for a state that arrived long ago.
-        if has_arrived(&self.changed.borrow()) {
-            return Ok(());
+        if !has_arrived(&self.changed.borrow()) {
+            let mut changed = self.changed.subscribe();
+            // Boxed, as in `ask`.
+            let waited = Box::pin(tokio::time::timeout(self.settings.patience, changed.wait_for(has_arrived)));
+            if !matches!(waited.await, Ok(Ok(_))) {
+                return Err(NoAnswer::NotFresh);
+            }
         }
-        let mut changed = self.changed.subscribe();
-        // Boxed, as in `ask`.
-        match Box::pin(tokio::time::timeout(self.settings.patience, changed.wait_for(has_arrived))).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) | Err(_) => Err(NoAnswer::NotFresh),
-        }
+        let state = self.state.load();
+        let lost = state.as_ref().and_then(|state| state.sent_floors.as_ref()).map_or(&[][..], |it| &it.lost_zookies);
+        let is_lost = |Zookie { lineage, revision, .. }| {
+            lost.iter()
+                .any(|it| it.lineage == lineage.0 && it.after < revision.index() && revision.index() <= it.through)
+        };
+        if zookies.all().any(is_lost) { Err(NoAnswer::Wrong(Zookie::discarded())) } else { Ok(()) }
     }
 
     /// Answers one query. Rare paths are boxed: otherwise their futures would enlarge that of every query.

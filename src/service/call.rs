@@ -26,6 +26,8 @@ pub struct Call {
     pub at_least: Revision,
     /// Whether one of its zookies is from another Quorate cluster.
     pub has_other_cluster: bool,
+    /// The store that its zookies were looked up in, and the version of that store's zookie history; `None` without zookies.
+    pub zookie_version: Option<(StoreId, Revision)>,
     /// The released version of the schema that it is evaluated under; `None` for the active one.
     pub version: Option<SchemaVersionId>,
     /// What it says about the past.

@@ -178,13 +178,13 @@ impl CheckService {
     ///
     /// It trusts no read lease, and its zookie is stable: no later linearizable read is older than the content.
     pub fn check_content_change(&self, call: Call, item: CheckItem) -> BoxFuture<'_, Result<CheckAnswer, Error>> {
-        Box::pin(self.read_and_evaluate(
-            call,
-            (&Consistency::FullyConsistent).into(),
-            item,
-            Explain::No,
-            ReadPath::Leader,
-        ))
+        Box::pin(async move {
+            let state = (&Consistency::FullyConsistent).into();
+            let answer = self.read_and_evaluate(call, state, item, Explain::No, ReadPath::Leader).await;
+            // Afterwards, when this node knows whether the store is a copy.
+            crate::backend::refuse_content_change(&**self.backend.views()?, call.store)?;
+            answer
+        })
     }
 
     /// Answers many queries.

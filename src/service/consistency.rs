@@ -18,7 +18,7 @@ pub(crate) fn requirement(
         Consistency::MinimizeLatency => Ok(Requirement::MinimizeLatency),
         Consistency::FullyConsistent => Ok(Requirement::FullyConsistent),
         Consistency::AtLeastAsFresh(tokens) => {
-            let LowerBound { revision, has_foreign, .. } = LowerBound::of(&ZookieList::decode(tokens)?, zookie_origin)?;
+            let LowerBound { revision, has_foreign } = LowerBound::of(&ZookieList::decode(tokens)?, zookie_origin)?;
             Ok(revision.filter(|_| !has_foreign).map_or(Requirement::FullyConsistent, Requirement::AtLeastAsFresh))
         }
         Consistency::AtExactSnapshot(token) => {
@@ -44,8 +44,6 @@ pub(crate) struct LowerBound {
     pub(crate) revision: Option<Revision>,
     /// Whether one of them is from elsewhere.
     pub(crate) has_foreign: bool,
-    /// Whether one of them is from another Quorate cluster, and not from SpiceDB.
-    pub(crate) has_other_cluster: bool,
 }
 
 impl LowerBound {
@@ -53,11 +51,11 @@ impl LowerBound {
         list: &ZookieList,
         zookie_origin: impl Fn(Zookie) -> Result<ZookieOrigin, Error>,
     ) -> Result<Self, Error> {
-        let mut bound = Self { revision: None, has_foreign: list.has_token_of_spicedb(), has_other_cluster: false };
+        let mut bound = Self { revision: None, has_foreign: list.has_token_of_spicedb() };
         for &zookie in list.newest() {
             match zookie_origin(zookie)? {
                 ZookieOrigin::Shared => bound.revision = bound.revision.max(Some(zookie.revision)),
-                ZookieOrigin::Foreign => (bound.has_foreign, bound.has_other_cluster) = (true, true),
+                ZookieOrigin::Foreign => bound.has_foreign = true,
                 ZookieOrigin::Lost { through } => return Err(lost(zookie, through)),
             }
         }

@@ -7,6 +7,7 @@ mod moving;
 mod read_only;
 mod records;
 mod restore;
+mod zookie_history;
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -22,6 +23,7 @@ use quorate_state_machine::{
 pub use records::{StoreReader, StoreRecords};
 pub use restore::{CompletedStore, MissingSuspensions, OriginalStore};
 
+pub(crate) use self::zookie_history::lost_zookies;
 use crate::backend::{Backend, proposal_result, require_state};
 use crate::{Call, StoreUse};
 

@@ -350,6 +350,7 @@ pub fn call() -> Call {
         is_full: false,
         at_least: Default::default(),
         has_other_cluster: false,
+        zookie_version: None,
         version: None,
         past: Past::default(),
         store_use: Default::default(),

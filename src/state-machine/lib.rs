@@ -18,12 +18,13 @@ mod testing;
 mod trail;
 
 pub use apply::{
-    BackupRecord, BackupTable, ClusterKeys, ClusterSettings, CopyPhase, CopyRecord, CopySummary, DeletedCopy,
-    DeletedStore, FloorTable, Following, FormerStore, FrozenPosition, HolderRecord, HolderTable, InitialAccess,
-    IntentSearch, Job, JobRecords, JobState, JobTable, KeySelection, KeySummary, MigrationTarget, PointRecord,
-    PointTable, RestoredStore, RunningShadows, Shadow, ShadowTable, SilenceTable, SourceTable, StagedChange, StoreJobs,
-    StoreSize, StoreState, StoreStatus, UndoIntent, is_row_data, last_noted, log_time, long_paused_stores,
-    read_backups, read_full_backups, recall, stored_revision, suspension_actor, timed_since,
+    BackupRecord, BackupTable, ClusterKeys, ClusterSettings, CopyOrigin, CopyPhase, CopyRecord, CopySummary,
+    DeletedCopy, DeletedStore, FloorTable, Following, FormerStore, FrozenPosition, HolderRecord, HolderTable,
+    IncludedHistory, Inclusion, InitialAccess, IntentSearch, Job, JobRecords, JobState, JobTable, KeySelection,
+    KeySummary, LostZookies, MigrationTarget, PointRecord, PointTable, RestoredStore, RunningShadows, Shadow,
+    ShadowTable, SilenceTable, SourceTable, StagedChange, StoreJobs, StoreSize, StoreState, StoreStatus, UndoIntent,
+    ZookieHistory, is_row_data, last_noted, log_time, long_paused_stores, read_backups, read_full_backups, recall,
+    stored_revision, suspension_actor, timed_since,
 };
 pub use codec::CodecError;
 pub use commands::backups::{BackupProgress, ChangeBackups, FullBackup};

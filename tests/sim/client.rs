@@ -88,6 +88,7 @@ pub fn call(store: StoreId, staleness: StalenessBound) -> Call {
         is_full: false,
         at_least: Default::default(),
         has_other_cluster: false,
+        zookie_version: None,
         version: None,
         past: Default::default(),
         store_use: Default::default(),

@@ -282,6 +282,7 @@ fn from_floors(floors: &Floors, silences: &FollowedSilences) -> wire::PointFloor
         floors: floors.by_type.iter().map(|(name, floor)| from_floor(name, *floor)).chain(substitutes).collect(),
         silence_limits: silences.limits.iter().map(limit).collect(),
         substitute_floors: u32::try_from(silences.substituted_types.len()).unwrap_or(u32::MAX),
+        lost_zookies: silences.lost_zookies.clone(),
     }
 }
 

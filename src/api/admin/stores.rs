@@ -5,7 +5,7 @@ use quorate_audit::AdminRequest;
 use quorate_core::model::{Error, ErrorCode, Language, Revision, StoreName, StoreRecord, StoreRef, StoreUlid};
 use quorate_runtime::request_attributes::note_request;
 use quorate_service::{
-    CompletedStore, CreatedStore, MissingSuspensions, OriginalStore, StalenessBound, StoreList, StoreState,
+    Call, CompletedStore, CreatedStore, MissingSuspensions, OriginalStore, StalenessBound, StoreList, StoreState,
     StoreStatus, check_max_silence,
 };
 use quorate_wire::quorate::v1 as wire;
@@ -78,14 +78,19 @@ impl StoreService for Handlers {
         request: Request<wire::GetStoreRequest>,
     ) -> Result<Response<wire::GetStoreResponse>, Status> {
         let asked = StoreSelector::from_request(request.metadata(), request.extensions());
-        let call = call_with_freshness(&self.services, &request, None).map_err(to_status)?;
+        let (call, required) = call_with_freshness(&self.services, &request, None).map_err(to_status)?;
         // The default store always exists, so a node can answer before it has joined a cluster.
-        let is_bounded = call.is_full || call.at_least > Revision::ZERO || call.staleness != StalenessBound::None;
+        let is_bounded = call.is_full || required.zookies.is_some() || call.staleness != StalenessBound::None;
         if is_bounded || !asked.is_default() {
             self.services.stores.await_fresh_stores(call).await.map_err(to_status)?;
         }
         let store = asked.find(&self.services, call).await.map_err(to_status)?;
-        Ok(Response::new(wire::GetStoreResponse { store: Some(self.with_size(store).map_err(to_status)?) }))
+        self.services.with_zookies(Call { store: store.id, ..call }, &required).await.map_err(to_status)?;
+        let zookie_history = self.services.stores.zookie_history(store.id).map_err(to_status)?;
+        Ok(Response::new(wire::GetStoreResponse {
+            zookie_history,
+            store: Some(self.with_size(store).map_err(to_status)?),
+        }))
     }
 
     async fn list_stores(

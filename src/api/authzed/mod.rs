@@ -35,9 +35,15 @@ pub(super) fn call<'s, T>(
     services: &'s Services,
     request: &Request<T>,
 ) -> impl Future<Output = Result<Call, Status>> + Send + use<'s, T> {
-    let (store, call) =
-        (StoreSelector::from_request(request.metadata(), request.extensions()), fresh_call(services, request));
-    async move { store.reach(services, call.await.map_err(to_status)?).await }
+    let store = StoreSelector::from_request(request.metadata(), request.extensions());
+    let call = call_with_freshness(services, request, None);
+    async move {
+        let (call, required) = call.map_err(to_status)?;
+        // The store may be one that the zookie's write has created.
+        services.await_zookies(call).await.map_err(to_status)?;
+        let call = store.reach(services, call).await?;
+        with_applied_zookies(services, call, &required).await.map_err(to_status)
+    }
 }
 
 /// Like [`call`], for a read whose message has a consistency mode in `field`. Returns the request with the mode that its
@@ -50,20 +56,28 @@ pub(super) async fn read_call<T>(
     let required = RequiredFreshness::of_request(&mut request, field).map_err(to_status)?;
     let call = services.with_freshness(cluster_call(services, &request), &required).map_err(to_status)?;
     let store = StoreSelector::from_request(request.metadata(), request.extensions());
-    Ok((store.reach(services, call).await?, request))
+    let call = store.reach(services, call).await?;
+    Ok((services.with_zookies(call, &required).await.map_err(to_status)?, request))
 }
 
 /// [`cluster_call`] with the freshness that the headers require beside the message's `own` mode, if the call is a read.
+/// [`Services::with_zookies`] must follow, once the store is known.
 pub(super) fn call_with_freshness<T>(
     services: &Services,
     request: &Request<T>,
     own: Option<Consistency>,
-) -> Result<Call, Error> {
+) -> Result<(Call, RequiredFreshness), Error> {
     let call = cluster_call(services, request);
     if !request.extensions().get::<CallInfo>().and_then(|called| called.method).is_some_and(is_read) {
-        return Ok(call);
+        return Ok((call, RequiredFreshness::default()));
     }
-    services.with_freshness(call, &RequiredFreshness::resolve(own, request.metadata())?)
+    let required = RequiredFreshness::resolve(own, request.metadata())?;
+    Ok((services.with_freshness(call, &required)?, required))
+}
+
+async fn with_applied_zookies(services: &Services, call: Call, required: &RequiredFreshness) -> Result<Call, Error> {
+    let call = services.with_zookies(call, required).await?;
+    services.await_zookies(call).await.map(|()| call)
 }
 
 /// The same, once this node has applied the zookies in the headers: not every read takes a read context.
@@ -73,8 +87,8 @@ pub(super) fn fresh_call<'s, T>(
 ) -> impl Future<Output = Result<Call, Error>> + Send + use<'s, T> {
     let call = call_with_freshness(services, request, None);
     async move {
-        let call = call?;
-        services.await_zookies(call).await.map(|()| call)
+        let (call, required) = call?;
+        with_applied_zookies(services, call, &required).await
     }
 }
 
@@ -94,6 +108,7 @@ pub(super) fn cluster_call<T>(services: &Services, request: &Request<T>) -> Call
         is_full: false,
         at_least: Revision::ZERO,
         has_other_cluster: false,
+        zookie_version: None,
         version: None,
         past: request.extensions().get().copied().unwrap_or_default(),
         store_use: method.map(|method| method.store_use()).unwrap_or_default(),
@@ -119,6 +134,7 @@ async fn long_call(services: &Services, metadata: &MetadataMap, extensions: &Ext
         is_full,
         at_least,
         has_other_cluster: false,
+        zookie_version: None,
         version: None,
         past: Past::default(),
         store_use: Default::default(),

@@ -103,13 +103,16 @@ pub(super) async fn resolve_store<M: Validate + StoreScoped>(
     // The message names the store, whatever `quorate-store` says: clients send that with all their calls.
     let asked = StoreSelector::from_request(request.metadata(), request.extensions()).about(StoreRef::Ulid(ulid));
     let own = request.get_ref().minimizes_latency().then_some(Consistency::MinimizeLatency);
-    let call = call_with_freshness(services, &request, own).map_err(from_error)?;
+    let (call, required) = call_with_freshness(services, &request, own).map_err(from_error)?;
     let found = asked.find(services, call).await.map_err(|error| match error.code {
         ErrorCode::UnknownStore => no_store(),
         _ => from_error(error),
     })?;
     match found.language {
-        Language::Openfga => Ok((Call { store: found.id, language: found.language, ..call }, request.into_inner())),
+        Language::Openfga => {
+            let (call, message) = (Call { store: found.id, language: found.language, ..call }, request.into_inner());
+            Ok((services.with_zookies(call, &required).await.map_err(from_error)?, message))
+        }
         Language::Spicedb => {
             let message = format!("store {ulid} is one of SpiceDB's language: use it with the authzed API");
             Err(refuse(NotFoundErrorCode::StoreIdNotFound, message))

@@ -33,7 +33,7 @@ Examples:
   quorate migrate from-spicedb --from https://spicedb.internal:50051 --follow
   quorate migrate from-spicedb --from 127.0.0.1:50051 --from-key secret --endpoint 127.0.0.1:7000 --key quorate-dev
 
-Pass the keys as QUORATE_FROM_KEY and QUORATE_KEY. The source is only read. Without --follow, the command ends once everything \
+Pass the keys as QUORATE_FROM_KEY and QUORATE_KEY. The source is only read, unless you add --repeat-revocations. Without --follow, the command ends once everything \
 is copied. The file of --state records the progress: after any interruption, repeat the command to continue. From another \
 Quorate, suspensions and floors are copied too. A read-only store then follows every change of the schema, and stores its own \
 position; for any other store, a schema rollout must end first. With --follow, a read-only store needs a maximum silence, and \
@@ -77,6 +77,8 @@ pub(super) struct ReplicationArgs {
     /// Keep existing relationships, and add to them
     #[arg(long, conflicts_with = "replace")]
     keep: bool,
+    #[command(flatten)]
+    failback: copy::FailbackArgs,
     /// How long to retry while a server does not respond
     #[arg(long, value_name = "TIME", value_parser = parse_timeout, default_value = "5m")]
     patience: Duration,
@@ -97,6 +99,7 @@ impl ReplicationArgs {
             schema_changes,
             replace,
             keep: false,
+            failback: copy::FailbackArgs::default(),
             patience,
             restrictions,
         }
@@ -190,6 +193,7 @@ async fn route<'a>(
         follows: args.follow,
         replaces: args.replace,
         keeps: args.keep,
+        failback: args.failback,
         patience: args.patience,
         restrictions: args.restrictions,
         max_silence: args.max_silence,
@@ -339,6 +343,10 @@ async fn begin(
         return Err(not_empty(example));
     }
     if held.is_some() && args.replace {
+        if args.goal.is_none() && Zookie::decode(&head.token).is_ok() {
+            let refill = copy::Refill { source, target: destination.reader(), patience: args.patience };
+            refill.refuse_former_primary().await?;
+        }
         // What takes the place of the deleted relationships must be readable: a key may only show the schema.
         for object_type in &of_source {
             source.probe(&head.token, object_type).await.map_err(|error| problem(&args.from, error))?;

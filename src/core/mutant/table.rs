@@ -332,6 +332,12 @@ mutants! {
         ReadOnlyDeletesObjects,
         /// A promoted store still takes the writes of its migration.
         PromotedTakesMigration,
+        /// The refill of a former primary discards what was never copied, without a flag.
+        FailbackIsSilent,
+        /// Nodes, edges and copies accept the zookie of a change that a failback has discarded.
+        DiscardedZookiesAllow,
+        /// A copy accepts its primary's zookies beyond its position.
+        CopyAcceptsLaterZookies,
         /// A copy's migration writes a new schema before the older changes that it has already read.
         CopyTakesSchemaEarly,
         /// A copy's migration leaves suspensions out.

@@ -15,6 +15,7 @@ mod query_state;
 mod read_context;
 mod stability;
 mod store_state;
+mod zookie_origins;
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
@@ -34,8 +35,9 @@ use quorate_runtime::telemetry::METRICS;
 use quorate_state_machine::{Applied, CommandBody, FeatureLevel};
 pub(crate) use read_context::{ReadContext, SchemaChoice};
 pub(crate) use stability::{PendingCheck, ReadPath, unknown_outcome};
-pub(crate) use store_state::{STORE_STATE, require_state};
+pub(crate) use store_state::{STORE_STATE, refuse_content_change, require_state};
 use tokio_util::sync::CancellationToken;
+pub(crate) use zookie_origins::ZookiePlace;
 
 use crate::Call;
 use crate::overload::EvaluationPool;

@@ -19,7 +19,17 @@ impl Backend {
         const NO_STATE: &str =
             "quorate-past needs the state that it is about: add quorate-at, or use at_exact_snapshot";
         let views = self.views()?;
-        let mut asked = call.strengthen(requirement(consistency, |zookie| views.zookie_origin(zookie))?);
+        let own = match consistency {
+            // The call has these zookies already, and knows those of a copy's primary.
+            Consistency::AtLeastAsFresh(_) if call.zookie_version.is_some() && call.is_full => {
+                Requirement::FullyConsistent
+            }
+            Consistency::AtLeastAsFresh(_) if call.zookie_version.is_some() => {
+                Requirement::AtLeastAsFresh(call.at_least)
+            }
+            _ => requirement(consistency, |zookie| views.zookie_origin(zookie))?,
+        };
+        let mut asked = call.strengthen(own);
         if let Some(time) = call.past.at {
             // Boxed, or this rare future would enlarge the future of every check.
             let then = Requirement::AtExactSnapshot(Box::pin(self.revision_at(call, time)).await?);

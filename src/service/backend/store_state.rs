@@ -3,7 +3,7 @@
 
 use quorate_consistency::ViewSource;
 use quorate_core::model::{Error, ErrorCode, StoreId};
-use quorate_state_machine::{MigrationTarget, StoreState, StoreStatus};
+use quorate_state_machine::{MigrationTarget, StoreState, StoreStatus, ZookieHistory};
 
 use crate::{Call, StoreUse};
 
@@ -25,6 +25,12 @@ pub(crate) fn require_state(views: &dyn ViewSource, store: StoreId, store_use: S
 pub(super) fn require_state_for(views: &dyn ViewSource, call: Call) -> Result<(), Error> {
     const FOREIGN: &str = "the request has a zookie of another cluster, and this store is a read-only copy, which may lack \
                            the write that the zookie names; send the request to the cluster that issued the zookie";
+    const CHANGED: &str = "the store was refilled or promoted while the request waited; try again";
+    if let Some((store, version)) = call.zookie_version
+        && ZookieHistory::read(views.key_values(), store)?.version() != version
+    {
+        return Err(Error::new(ErrorCode::Unavailable, CHANGED));
+    }
     if call.has_other_cluster && is_read_only_copy(views, call.store)? {
         return Err(Error::new(ErrorCode::ForeignZookie, FOREIGN));
     }
@@ -32,6 +38,17 @@ pub(super) fn require_state_for(views: &dyn ViewSource, call: Call) -> Result<()
         return Ok(());
     }
     require_state(views, call.store, call.store_use)
+}
+
+/// A copy's zookie would not include the revocations that its primary has acknowledged.
+pub(crate) fn refuse_content_change(views: &dyn ViewSource, store: StoreId) -> Result<(), Error> {
+    if !is_read_only_copy(views, store)? {
+        return Ok(());
+    }
+    let primary = super::zookie_origins::primary_name(&ZookieHistory::read(views.key_values(), store)?);
+    let message =
+        format!("this store is a read-only copy, and may lack recent revocations; check content changes at {primary}");
+    Err(Error::new(ErrorCode::WrongState, message))
 }
 
 /// The target of a move is read-only too, but is not open meanwhile: it decides only once it has every write of its source.

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join};
-use quorate_consistency::{Requirement, Zookie, ZookieOrigin, await_stable};
+use quorate_consistency::{Requirement, Zookie, await_stable};
 use quorate_convert::RelationshipDigest;
 use quorate_core::engine::CancelToken;
 use quorate_core::model::{
@@ -29,8 +29,7 @@ use super::EnforcementService;
 use super::relation_scope::{by_type, needed, page};
 use super::session::LEASE;
 use crate::Call;
-use crate::backend::{proposal_result, unknown_outcome};
-use crate::consistency::lost;
+use crate::backend::{ZookiePlace, proposal_result, unknown_outcome};
 
 /// The most that a call without a deadline waits beyond the time limit of requests, for a node that does not respond.
 const MAX_EXTRA_WAIT: Duration = Duration::from_secs(60);
@@ -51,7 +50,8 @@ pub struct PointList {
 impl EnforcementService {
     /// Waits until every node, and every enforcement point of the store, decides by a state that includes the write with
     /// this zookie, or can no longer allow anything. At the deadline, returns which ones are missing: the write itself
-    /// took effect. A change of suspensions in all stores waits for the points of all.
+    /// took effect. A change of suspensions in all stores waits for the points of all. A copy first waits for a zookie of
+    /// its primary to arrive.
     pub fn enforced(&self, call: Call, zookie: Zookie) -> BoxFuture<'_, Result<Enforcement, Error>> {
         self.wait(call, zookie, false)
     }
@@ -66,14 +66,25 @@ impl EnforcementService {
         Box::pin(async move {
             const ELSEWHERE: &str = "this zookie is from another store";
             const FOREIGN: &str = "this zookie is from another cluster";
-            if zookie.store != call.store {
+            let mut history = self.backend.zookie_history(call.store)?;
+            // The zookie of a suspension in all stores is one of the default store.
+            let is_of_other_store =
+                history.primary_store().is_some_and(|it| ![it, StoreId::DEFAULT].contains(&zookie.store));
+            if is_of_other_store && history.primary().is_some_and(|(lineage, _)| lineage == zookie.lineage) {
                 return Err(Error::new(ErrorCode::InvalidZookie, ELSEWHERE));
             }
-            match self.backend.views()?.zookie_origin(zookie)? {
-                ZookieOrigin::Shared => {}
-                ZookieOrigin::Lost { through } => return Err(lost(zookie, through)),
-                ZookieOrigin::Foreign => return Err(Error::new(ErrorCode::ForeignZookie, FOREIGN)),
+            if matches!(self.backend.place_zookie(&history, zookie)?, ZookiePlace::Ahead(_)) {
+                history = self.backend.await_primary(call.store, zookie, call.deadline).await?;
             }
+            let zookie = match self.backend.place_zookie(&history, zookie)? {
+                ZookiePlace::Own | ZookiePlace::Foreign if zookie.store != call.store => {
+                    return Err(Error::new(ErrorCode::InvalidZookie, ELSEWHERE));
+                }
+                ZookiePlace::Own => zookie,
+                ZookiePlace::Copied(revision) => self.backend.zookie(call.store, revision)?,
+                ZookiePlace::Ahead(_) => return Ok(Enforcement { enforced: false, ..Enforcement::default() }),
+                ZookiePlace::Foreign => return Err(Error::new(ErrorCode::ForeignZookie, FOREIGN)),
+            };
             // Without a cluster there are no points.
             let Some(points) = self.backend.points() else {
                 return Ok(Enforcement { enforced: true, ..Enforcement::default() });

@@ -391,7 +391,11 @@ impl PointFeed {
             self.concern(floors.version);
             self.floors = floors.version;
         }
-        let silences = self.with_gates(self.followed_silences()).map_err(Some)?;
+        let mut silences = self.with_gates(self.followed_silences()).map_err(Some)?;
+        let lost_zookies = crate::stores::lost_zookies(&self.backend.zookie_history(self.call.store).map_err(Some)?);
+        if !lost_zookies.is_empty() {
+            silences.get_or_insert_default().lost_zookies = lost_zookies;
+        }
         let floors = floors.or_else(|| (silences != self.silences).then(|| self.views.floors(self.call.store)));
         self.silences = silences;
         if let Some(floors) = floors {
@@ -434,7 +438,7 @@ impl PointFeed {
         let limits: Vec<SilenceLimit> =
             all.iter().map(with_relations).filter(|limit| limit.relations.iter().any(is_held)).collect();
         let substituted_types = self.schemas.types().filter(|_| !limits.is_empty()).cloned().collect();
-        Some(FollowedSilences { limits, substituted_types })
+        Some(FollowedSilences { limits, substituted_types, lost_zookies: Vec::new() })
     }
 
     /// Sends the schema that the entry at `index` wrote, and the relations that it adds. A point that knows no additions

@@ -105,6 +105,8 @@ pub struct FollowedSilences {
     pub limits: Vec<SilenceLimit>,
     /// A point of 1.0 does not know the limits. It gets the floor `fully_consistent` for these types, so that it asks a node.
     pub substituted_types: BTreeSet<TypeName>,
+    /// They travel with the limits, so that a point keeps them on disk, and relays them.
+    pub lost_zookies: Vec<quorate_wire::quorate::v1::LostZookies>,
 }
 
 /// The schemas that a point decides by.

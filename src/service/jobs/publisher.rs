@@ -108,6 +108,7 @@ impl JobService {
             is_full: false,
             at_least: Revision::ZERO,
             has_other_cluster: false,
+            zookie_version: None,
             version: None,
             past: Past::default(),
             store_use: StoreUse::Administration,

@@ -180,8 +180,10 @@ fn to_change(language: Language, action: Action) -> Result<CopyChange, Error> {
         Action::Begin(_) | Action::Step(_) if language != Language::Spicedb => {
             return Err(invalid("only stores with SpiceDB's schema language have positions"));
         }
-        Action::Begin(wire::BeginCopy { copy_id, position, is_verified }) => {
-            CopyChange::Begin { copy_id, position: to_position(position)?, is_verified }
+        Action::Begin(wire::BeginCopy { copy_id, position, is_verified, origin }) => {
+            let position = to_position(position)?;
+            let origin = super::zookie_history::to_origin(position.lineage, origin.unwrap_or_default())?;
+            CopyChange::Begin { copy_id, position, is_verified, origin }
         }
         Action::Step(step) => {
             if step.gate.len() > GATED_RELATIONS {

@@ -124,6 +124,8 @@ impl StoreService {
         if revision > newest.revision || (after.history_hash != 0 && own != 0 && own != after.history_hash) {
             return Err(Error::new(ErrorCode::ZookieFromFuture, LOST));
         }
+        // The states of a refill are none that the store has answered from.
+        quorate_consistency::require_complete(self.backend.views()?.key_values(), store, revision)?;
         Ok(revision)
     }
 }

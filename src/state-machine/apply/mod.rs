@@ -56,7 +56,10 @@ pub use backups::{BackupRecord, BackupTable, read_backups, read_full_backups};
 pub use closure::InitialAccess;
 pub use cluster_keys::{ClusterKeys, FormerStore, KeySelection, KeySummary};
 pub use cluster_settings::ClusterSettings;
-pub use copies::{CopyPhase, CopyRecord, CopySummary, Following, FrozenPosition};
+pub use copies::{
+    CopyOrigin, CopyPhase, CopyRecord, CopySummary, Following, FrozenPosition, IncludedHistory, Inclusion, LostZookies,
+    ZookieHistory,
+};
 pub use deleted_stores::DeletedStore;
 pub use enforcement_points::{PointRecord, PointTable};
 pub use floors::FloorTable;

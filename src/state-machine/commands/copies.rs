@@ -7,6 +7,8 @@ use quorate_core::model::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::CopyOrigin;
+
 /// A state of the primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PrimaryPosition {
@@ -42,6 +44,7 @@ pub enum CopyChange {
         position: PrimaryPosition,
         /// Whether the store has the relationships of that state already. If not, it answers no query until it is complete.
         is_verified: bool,
+        origin: CopyOrigin,
     },
     Step(CopyStep),
     /// Drops the position, before a migration that has none.

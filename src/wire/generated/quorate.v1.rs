@@ -6680,6 +6680,22 @@ pub struct PointFloors {
     /// enforces those limits skips these floors.
     #[prost(uint32, tag = "4")]
     pub substitute_floors: u32,
+    /// The point must not answer a query with one of these zookies.
+    #[prost(message, repeated, tag = "5")]
+    pub lost_zookies: ::prost::alloc::vec::Vec<LostZookies>,
+}
+/// The zookies of a cluster whose states have a change that a failback has discarded.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LostZookies {
+    /// The id of the cluster.
+    #[prost(fixed64, tag = "1")]
+    pub lineage: u64,
+    /// The last index before them.
+    #[prost(uint64, tag = "2")]
+    pub after: u64,
+    /// The last of their indexes.
+    #[prost(uint64, tag = "3")]
+    pub through: u64,
 }
 /// A point must not answer a query that can depend on one of the relations, once `max_silence_ms` have passed since
 /// `counted_from_ms` by the cluster's time, nor from a state before the index `resumed_at`. The gate of a job (see
@@ -13774,6 +13790,55 @@ pub struct GetStoreRequest {}
 pub struct GetStoreResponse {
     #[prost(message, optional, tag = "1")]
     pub store: ::core::option::Option<Store>,
+    /// For the migration that fills a copy from this store, or refills this store.
+    #[prost(message, optional, tag = "2")]
+    pub zookie_history: ::core::option::Option<ZookieHistory>,
+}
+/// What a store has of other clusters, and which zookies it refuses.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ZookieHistory {
+    /// The id of the store's own cluster.
+    #[prost(fixed64, tag = "1")]
+    pub lineage: u64,
+    /// The clusters that a restore or recovery has replaced with this one.
+    #[prost(message, repeated, tag = "2")]
+    pub replaced: ::prost::alloc::vec::Vec<IncludedHistory>,
+    /// The store's present and former primaries, and theirs. Of two items about one cluster, the later one counts.
+    #[prost(message, repeated, tag = "3")]
+    pub copied: ::prost::alloc::vec::Vec<IncludedHistory>,
+    #[prost(message, repeated, tag = "4")]
+    pub lost: ::prost::alloc::vec::Vec<LostZookies>,
+    /// The index at which the store was promoted; 0 if it was not, or has become a copy again.
+    #[prost(uint64, tag = "5")]
+    pub promoted_at: u64,
+    /// Whether the store has a position, or is being filled, so that it has no changes of its own.
+    #[prost(bool, tag = "6")]
+    pub is_following: bool,
+}
+/// The history of another cluster up to an index.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IncludedHistory {
+    /// The id of that cluster.
+    #[prost(fixed64, tag = "1")]
+    pub lineage: u64,
+    #[prost(uint64, tag = "2")]
+    pub through: u64,
+    /// Of that cluster's log at that index; 0 if unknown.
+    #[prost(fixed64, tag = "3")]
+    pub history_hash: u64,
+}
+/// What a copy inherits from its primary.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CopyOrigin {
+    /// Where clients reach the primary, for messages.
+    #[prost(string, tag = "1")]
+    pub addresses: ::prost::alloc::string::String,
+    /// What the primary has of third clusters. The copy accepts their zookies up to these indexes, and refuses later ones.
+    #[prost(message, repeated, tag = "2")]
+    pub included: ::prost::alloc::vec::Vec<IncludedHistory>,
+    /// A range with the greatest possible `through` ends at the entry that begins the fill.
+    #[prost(message, repeated, tag = "3")]
+    pub lost: ::prost::alloc::vec::Vec<LostZookies>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListStoresRequest {
@@ -14211,7 +14276,7 @@ pub mod write_copy_request {
         Forget(bool),
     }
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BeginCopy {
     /// A random number, without which no step is accepted from now on.
     #[prost(fixed64, tag = "1")]
@@ -14221,6 +14286,8 @@ pub struct BeginCopy {
     /// Whether the store has the relationships of that state already. If not, it answers no query until it is complete.
     #[prost(bool, tag = "3")]
     pub is_verified: bool,
+    #[prost(message, optional, tag = "4")]
+    pub origin: ::core::option::Option<CopyOrigin>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CopyStep {

@@ -5,16 +5,19 @@
 //! stored position (`follow`). Both sides need feature level 17. Without it, `replication` polls, and has no position.
 
 mod currency;
+mod failback;
 mod fill;
 mod follow;
 mod parts;
 mod steps;
-pub(super) mod stream;
+mod stream;
+mod uncopied;
 
 use std::sync::Once;
 use std::time::Duration;
 
 pub(super) use currency::{CurrentReports, SourceStates, latest_store, limit_to_set};
+pub(super) use failback::{FailbackArgs, Refill};
 use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::Connection;
 use quorate_cli_common::failure::Failure;
@@ -24,7 +27,7 @@ use quorate_cli_common::output::note;
 use quorate_convert::Zookie;
 use quorate_core::model::Language;
 use quorate_wire::quorate::v1::write_copy_request::Action;
-use quorate_wire::quorate::v1::{BeginCopy, CopyPhase, CopyPosition, CopyStatus, Store, WatchStoreRequest};
+use quorate_wire::quorate::v1::{BeginCopy, CopyOrigin, CopyPhase, CopyPosition, CopyStatus, Store, WatchStoreRequest};
 use tonic::Code;
 
 use self::follow::Follower;
@@ -54,6 +57,7 @@ pub(super) struct CopyOptions {
     pub(super) follows: bool,
     pub(super) replaces: bool,
     pub(super) keeps: bool,
+    pub(super) failback: FailbackArgs,
     pub(super) patience: Duration,
     pub(super) restrictions: RestrictionArgs,
     pub(super) max_silence: Option<MaxSilence>,
@@ -219,7 +223,8 @@ impl CopyMigration<'_> {
         if !verify::are_equal(sides, &saved.schema, *patience).await? {
             return Ok(false);
         }
-        self.begin(saved, position, true).await?;
+        let origin = self.refill().origin(&self.options.from).await?;
+        self.begin(saved, position, true, origin).await?;
         Ok(true)
     }
 
@@ -244,14 +249,19 @@ impl CopyMigration<'_> {
         saved: &MigrationProgress,
         position: CopyPosition,
         is_verified: bool,
+        origin: CopyOrigin,
     ) -> Result<(), Failure> {
         let copy_id = number_of(&saved.salt);
         let steps = CopySteps::new(self.target.clone(), self.options.patience, copy_id, position.clone());
-        let begin = BeginCopy { copy_id, position: Some(position.clone()), is_verified, ..Default::default() };
+        let begin = BeginCopy { copy_id, position: Some(position.clone()), is_verified, origin: Some(origin) };
         steps.call(Action::Begin(begin)).await.map_err(copy_problem)?;
         let phase = if is_verified { CopyPhase::Adopting } else { CopyPhase::Clearing };
         self.status = CopyStatus { position: Some(position), copy_id, phase: phase.into(), ..self.status.clone() };
         Ok(())
+    }
+
+    fn refill(&self) -> Refill<'_> {
+        Refill { source: self.source, target: self.destination.reader(), patience: self.options.patience }
     }
 
     /// Closes the store, to fill it with the primary's latest state. Checks everything that could prevent that first.
@@ -278,9 +288,19 @@ impl CopyMigration<'_> {
         {
             return Err(super::from_spicedb::not_empty(&example));
         }
+        let origin = match options.goal {
+            Some(_) => self.refill().origin(&options.from).await?,
+            None => Box::pin(self.refill().settle(&options.from, options.failback)).await?,
+        };
+        // The copy must not open in a state from before the repeated revocations.
+        let repeated = match options.failback.repeat_revocations {
+            true => probe(self.source, options, true, options.patience, true).await?,
+            false => None,
+        };
+        let latest = repeated.unwrap_or(latest);
         let schema = latest.schema.map(|schema| schema.text).unwrap_or_default();
         let saved = self.progress(&own, &schema, &latest.position.zookie);
-        self.begin(&saved, latest.position, false).await?;
+        self.begin(&saved, latest.position, false, origin).await?;
         file.save(&saved)?;
         Ok(saved)
     }

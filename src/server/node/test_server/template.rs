@@ -35,6 +35,7 @@ pub(super) async fn write(
         is_full: false,
         at_least: Default::default(),
         has_other_cluster: false,
+        zookie_version: None,
         version: None,
         past: Past::default(),
         store_use: Default::default(),

@@ -11,11 +11,13 @@
 mod bounds;
 mod content;
 mod record;
+mod zookie_history;
 
 use quorate_core::model::{StoreId, StoreRecord, SuspensionTerms, TimestampMs};
 use quorate_core::mutant::Mutant;
 use quorate_storage::store::{StateBatch, StateStore, StoreError};
 pub use record::{CopyPhase, CopyRecord, CopySummary, Following, FrozenPosition};
+pub use zookie_history::{CopyOrigin, IncludedHistory, Inclusion, LostZookies, ZookieHistory};
 
 use super::cached_state::CachedState;
 use super::command_context::CommandContext;
@@ -121,7 +123,7 @@ impl<S: StateStore> CopyEdit<'_, '_, '_, S> {
             }
             CopyChange::Begin { copy_id, .. }
                 if self.record.following.as_ref().is_some_and(|it| it.copy_id == copy_id) => {}
-            CopyChange::Begin { copy_id, position, is_verified } => {
+            CopyChange::Begin { copy_id, position, is_verified, ref origin } => {
                 let StoreStatus { state, peer, .. } = status(self.batch, self.store)?;
                 let is_move = state == StoreState::Receiving && !peer.is_empty();
                 let phase = match state {
@@ -134,6 +136,7 @@ impl<S: StateStore> CopyEdit<'_, '_, '_, S> {
                     super::jobs::discard_before_fill(self.batch, &mut self.cached.jobs, self.context, self.store)?;
                 }
                 self.drop_position()?;
+                origin.record(self.batch, (self.store, self.context.at), is_move)?;
                 let (history, is_of_primary) = (&mut self.cached.suspensions, SuspensionTerms::is_of_primary);
                 content::end_suspensions(self.batch, history, self.context, self.store, is_of_primary)?;
                 let (local_index, gate) = (self.context.at, Vec::new());

@@ -48,7 +48,12 @@ fn filling() -> Vec<CommandBody> {
     vec![
         raise(17, &[]),
         alter(StoreAlteration::MakeReadOnly { writer: "copier".to_owned() }),
-        change(CopyChange::Begin { copy_id: COPY_ID, position: position(10), is_verified: false }),
+        change(CopyChange::Begin {
+            copy_id: COPY_ID,
+            position: position(10),
+            is_verified: false,
+            origin: crate::CopyOrigin::default(),
+        }),
         step(10, 10, CopyContent::Clear { after: None }),
         step(10, 10, CopyContent::Schema { text: "definition user {}".to_owned() }),
     ]
