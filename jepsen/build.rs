@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-const SERVICES: [&str; 11] = [
+const SERVICES: [&str; 12] = [
     "authzed/api/v1/permission_service.proto",
     "authzed/api/v1/schema_service.proto",
     "authzed/api/v1/watch_service.proto",
@@ -11,6 +11,7 @@ const SERVICES: [&str; 11] = [
     "quorate/v1/consistency.proto",
     "quorate/v1/edge.proto",
     "quorate/v1/history.proto",
+    "quorate/v1/key.proto",
     "quorate/v1/schema.proto",
     "quorate/v1/store.proto",
     "quorate/v1/suspension.proto",

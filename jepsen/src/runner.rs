@@ -192,6 +192,7 @@ async fn perform(options: &Options, ground: &Capabilities, end_load: &Cancellati
         watched: Arc::default(),
         entries: Arc::default(),
         capture: plan.history.map(|history| Arc::new(LogCapture::new(history))),
+        incidents: Arc::default(),
         clients_of_faults: Arc::default(),
     };
     // An early return also ends the tasks.
@@ -282,7 +283,8 @@ async fn perform(options: &Options, ground: &Capabilities, end_load: &Cancellati
     let not_tested = ground.not_tested();
     let mut versions = options.versions.clone();
     versions.push(("quorate".to_owned(), cluster.version().to_owned()));
-    let endings = lookout.endings();
+    let mut endings = lookout.endings();
+    endings.append(&mut stage.incidents.lock().expect("nothing panics while it holds the incidents"));
     let begun_ms = stage.recorder.begun_ms();
     let clock_error_ms = stage.recorder.clock_error_ms();
     let late_packets = cluster.network().map_or(0, |network| network.between_regions().late);

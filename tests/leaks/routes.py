@@ -11,7 +11,7 @@ from harness import fetch
 from harness.http2 import short_field
 from servers import BOB, NODE, Servers
 
-AT_THE_EDGE = r"PermissionsService/(Check|Lookup|Write)|Health|KeyService|EdgeService/(Follow|Digest)"
+AT_THE_EDGE = r"PermissionsService/(Check|Lookup|Write)|Health|\.KeyService|EdgeService/(Follow|Digest)"
 IN_THE_CONSOLE = (
     r"overview|log|rows|suspensions|validate|schema/reflect|watch|(/list|get|read|permissions/(check|resources|subjects))$"
 )

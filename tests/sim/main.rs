@@ -6,6 +6,7 @@
 //! - `QUORATE_SIM_FIRST=1000000000000 cargo test --test sim`: the seeds from there on test liveness under permanent faults.
 //! - `QUORATE_SIM_FIRST=2000000000000 cargo test --test sim`: the seeds from there on test that a healthy leader stays.
 //! - `QUORATE_SIM_FIRST=3000000000000 cargo test --test sim`: the seeds from there on test changes of the members.
+//! - `QUORATE_SIM_FIRST=4000000000000 cargo test --test sim`: the seeds from there on create and remove cluster keys.
 //! - `QUORATE_SIM_SEED=123 cargo test --test sim`: one seed, with its trace.
 //! - `QUORATE_SIM_MUTANTS= cargo test --test sim`: against deliberate bugs, each of which must be found; with `lease,rows`,
 //!   against those whose names have such a word. `QUORATE_MUTANT` and a seed give one run against one bug.
@@ -15,6 +16,7 @@
 //! the invariant that it broke, and is run ever after.
 
 mod client;
+mod cluster_keys;
 mod disk;
 mod enforcement_points;
 mod faults;

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use crate::local_reads::Scenario;
 use crate::seeds::{Processes, kept};
 use crate::trace::Tracing;
-use crate::{liveness, member_changes, stability};
+use crate::{cluster_keys, liveness, member_changes, stability};
 
 /// Bugs, each with the invariant that finds it.
 const MUTANTS: [(&str, &str); 26] = [
@@ -56,6 +56,13 @@ const MUTANTS_OF_LOCAL_READS: [(&str, &str); 10] = [
 const MUTANTS_OF_LIVENESS: [&str; 3] = ["follows-unresponsive-leader", "home-ignores-latency", "snapshot-starts-over"];
 /// The same for the stability mode.
 const MUTANTS_OF_STABILITY: [&str; 3] = ["own-queue-counts", "restart-ends-leader-lease", "downtime-counts"];
+/// The same for the mode with cluster keys.
+const MUTANTS_OF_KEYS: [(&str, &str); 4] = [
+    ("removed-key-works", cluster_keys::STAYS_OUT),
+    ("removed-key-commits", cluster_keys::STAYS_OUT),
+    ("stale-node-accepts-keys", cluster_keys::STAYS_OUT),
+    ("new-key-refused", cluster_keys::WORKS),
+];
 /// One of this many seeds, or a kept seed, must find a bug.
 const SEEDS: u64 = 200;
 /// The seed that last found each bug, in lines of the form `MUTANT, INVARIANT: SEED`.
@@ -90,10 +97,12 @@ pub fn parent() -> ExitCode {
     let of_liveness: Vec<u64> = (liveness::FIRST_SEED..liveness::FIRST_SEED + SEEDS).collect();
     let of_stability: Vec<u64> = (stability::FIRST_SEED..stability::FIRST_SEED + SEEDS).collect();
     let of_membership: Vec<u64> = (member_changes::FIRST_SEED..member_changes::FIRST_SEED + SEEDS).collect();
+    let of_keys: Vec<u64> = (cluster_keys::FIRST_SEED..cluster_keys::FIRST_SEED + SEEDS).collect();
     let bugs = (MUTANTS.map(|bug| (bug, &usual)).into_iter())
         .chain(MUTANTS_OF_LOCAL_READS.map(|bug| (bug, &with_local_reads)))
         .chain(MUTANTS_OF_LIVENESS.map(|mutant| ((mutant, liveness::INVARIANT), &of_liveness)))
         .chain(MUTANTS_OF_STABILITY.map(|mutant| ((mutant, stability::INVARIANT), &of_stability)))
+        .chain(MUTANTS_OF_KEYS.map(|bug| (bug, &of_keys)))
         .chain([(("lag-counts-entries", member_changes::INVARIANT), &of_membership)]);
     for ((mutant, invariant), seeds) in bugs.filter(|((mutant, _), _)| is_wanted(mutant)) {
         processes.mutant = Some(mutant);

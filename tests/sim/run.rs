@@ -207,6 +207,7 @@ impl World {
             RunMode::Liveness => return self.try_liveness(&clients).unwrap_or_default(),
             RunMode::Stability => return self.try_stability(&clients).unwrap_or_default(),
             RunMode::Membership => return self.try_member_change(&clients).unwrap_or_default(),
+            RunMode::Keys => return self.try_cluster_keys(&clients).unwrap_or_default(),
             RunMode::Safety => {}
         }
         if self.has_bursts {

@@ -13,13 +13,14 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 
 use crate::trace::Tracing;
-use crate::{liveness, member_changes, run, stability};
+use crate::{cluster_keys, liveness, member_changes, run, stability};
 
 const SEEDS: u64 = 200;
 /// The seeds of the other modes that run with them.
 const LIVENESS_SEEDS: usize = 40;
 const STABILITY_SEEDS: usize = 20;
 const MEMBERSHIP_SEEDS: usize = 20;
+const KEY_SEEDS: usize = 10;
 const AT_ONCE: usize = 2;
 /// The least time between two lines of progress.
 const PROGRESS_EVERY: Duration = Duration::from_secs(15);
@@ -35,6 +36,7 @@ pub enum RunMode {
     Liveness,
     Stability,
     Membership,
+    Keys,
 }
 
 impl RunMode {
@@ -43,7 +45,8 @@ impl RunMode {
             ..liveness::FIRST_SEED => Self::Safety,
             liveness::FIRST_SEED..stability::FIRST_SEED => Self::Liveness,
             stability::FIRST_SEED..member_changes::FIRST_SEED => Self::Stability,
-            member_changes::FIRST_SEED.. => Self::Membership,
+            member_changes::FIRST_SEED..cluster_keys::FIRST_SEED => Self::Membership,
+            cluster_keys::FIRST_SEED.. => Self::Keys,
         }
     }
 }
@@ -151,6 +154,7 @@ const NEEDED_FOR_LIVENESS: [&str; 3] = [
 ];
 const NEEDED_FOR_STABILITY: [&str; 2] = ["bytes of snapshots on narrow uplinks", "operations under one leader"];
 const NEEDED_FOR_MEMBERSHIP: [&str; 1] = ["changes of members beside a lagging node"];
+const NEEDED_FOR_KEYS: [&str; 3] = ["keys accepted", "keys that a node could not verify", "removed keys refused"];
 /// From this number on, runs are many.
 const MANY: usize = 100;
 
@@ -262,6 +266,7 @@ pub fn parent() -> ExitCode {
         seeds.extend((liveness::FIRST_SEED..).take(LIVENESS_SEEDS));
         seeds.extend((stability::FIRST_SEED..).take(STABILITY_SEEDS));
         seeds.extend((member_changes::FIRST_SEED..).take(MEMBERSHIP_SEEDS));
+        seeds.extend((cluster_keys::FIRST_SEED..).take(KEY_SEEDS));
     }
     let count = seeds.len();
     let mut needed = Vec::new();
@@ -270,6 +275,7 @@ pub fn parent() -> ExitCode {
         (RunMode::Liveness, LIVENESS_SEEDS, &NEEDED_FOR_LIVENESS),
         (RunMode::Stability, STABILITY_SEEDS, &NEEDED_FOR_STABILITY),
         (RunMode::Membership, MEMBERSHIP_SEEDS, &NEEDED_FOR_MEMBERSHIP),
+        (RunMode::Keys, KEY_SEEDS, &NEEDED_FOR_KEYS),
     ] {
         if seeds.iter().filter(|seed| RunMode::of(**seed) == mode).count() >= enough {
             needed.extend_from_slice(counters);

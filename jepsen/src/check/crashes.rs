@@ -1,5 +1,6 @@
 //! Checks that no node or edge (sidecar) panicked or exited unless the harness stopped it. Only a disk fault may end a
 //! node, and only a start from an old copy of its data may get a node fenced (barred from voting and answering).
+//! No fault excuses a wrong answer to a cluster key.
 
 use super::{Property, Record, Verdict};
 use crate::history::{FaultKind, Incident, IncidentKind};
@@ -17,6 +18,8 @@ pub(super) fn check(record: &Record) -> Verdict {
             IncidentKind::Panicked => "panicked",
             IncidentKind::Differed => "held something else than the cluster",
             IncidentKind::Fenced => "was fenced",
+            IncidentKind::RejectedKey => "rejected a valid cluster key",
+            IncidentKind::AcceptedRemovedKey => "accepted a removed cluster key",
         };
         let second = ending.time / 1_000_000_000;
         verdict.violation(&[], format!("node {} {how}, as seen in second {second}: {}", ending.node, ending.words));
@@ -31,7 +34,11 @@ fn is_by_design(record: &Record, ending: &Incident) -> bool {
         // Another fault of the node may follow at once, and hide the end for longer than the aftermath.
         let earliest = ending.time.saturating_sub(ending.unobserved);
         let meanwhile = fault.from <= ending.time && earliest <= fault.until.saturating_add(AFTERMATH_NS);
-        let explains = if ending.how == IncidentKind::Fenced { fault.kind == FaultKind::OldImage } else { of_disk };
+        let explains = match ending.how {
+            IncidentKind::Stopped | IncidentKind::Panicked | IncidentKind::Differed => of_disk,
+            IncidentKind::Fenced => fault.kind == FaultKind::OldImage,
+            IncidentKind::RejectedKey | IncidentKind::AcceptedRemovedKey => false,
+        };
         explains && meanwhile && fault.nodes.contains(&ending.node)
     })
 }

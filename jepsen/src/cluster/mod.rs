@@ -17,6 +17,7 @@ mod disk;
 mod edges_and_connectors;
 mod file_corruption;
 mod formation;
+mod key_client;
 mod network;
 mod node;
 mod packet_delay;

@@ -16,6 +16,10 @@ pub enum IncidentKind {
     Differed,
     /// A node said that it is fenced.
     Fenced,
+    /// A node rejected a cluster key after its creation, and before its removal began.
+    RejectedKey,
+    /// A node accepted a cluster key after its removal had returned.
+    AcceptedRemovedKey,
 }
 
 /// One such event.

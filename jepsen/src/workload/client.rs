@@ -68,6 +68,8 @@ pub struct RunContext {
     pub entries: Arc<Mutex<SharedEntries>>,
     /// The log so far, if the cluster does not keep it until the end.
     pub capture: Option<Arc<LogCapture>>,
+    /// The wrong answers to cluster keys.
+    pub incidents: Arc<Mutex<Vec<crate::history::Incident>>>,
     /// How many clients faults have made.
     pub clients_of_faults: Arc<AtomicU64>,
 }

@@ -7,6 +7,7 @@ mod atomicity;
 mod attribute;
 mod caveat;
 mod client;
+mod cluster_key;
 mod edge;
 mod exact_reads;
 mod expiration;
@@ -50,6 +51,9 @@ const EDGE_WRITERS: usize = 4;
 const EDGE_READERS: usize = 2;
 /// Clients that suspend users and ask about them. Not more with more clients: a cluster has a limit on suspensions.
 const SUSPENDERS: usize = 3;
+
+/// Clients that create and remove cluster keys: a removal may wait for seconds.
+const KEY_CLIENTS: usize = 2;
 
 /// Starts all workloads. They end when [`RunContext::stop`] is cancelled.
 pub fn start(stage: &RunContext, factor: usize, writers: usize) -> JoinSet<()> {
@@ -108,6 +112,9 @@ pub fn start(stage: &RunContext, factor: usize, writers: usize) -> JoinSet<()> {
     }
     for _ in 0..SUSPENDERS {
         tasks.spawn(suspension::run([hand(Workload::Suspension).at_edges(), hand(Workload::Suspension).enforcing()]));
+    }
+    for number in 0..KEY_CLIENTS {
+        tasks.spawn(cluster_key::run(stage.clone(), number));
     }
     if let Some(capture) = &stage.capture {
         tasks.spawn(exact_reads::run_late(hand(Workload::Swap), capture.history));

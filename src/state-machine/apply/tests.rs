@@ -2,6 +2,7 @@
 //! chain, however the entries were batched, and each kind of command has its documented effect.
 
 mod backups;
+mod cluster_keys;
 mod deletion;
 mod enforcement_points;
 mod expiration;

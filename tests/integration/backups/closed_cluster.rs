@@ -85,8 +85,11 @@ async fn a_restored_cluster_answers_only_its_operator_until_it_is_opened() {
     let past = format!("relationship read --all --backup {later} --zookie {}", granted.token);
     assert!(done(&cluster, 0, &past).await.out.contains(TOM));
 
-    assert_eq!(done(&cluster, joined, "cluster open --json").await.json(), json!({ "changed": true }));
-    assert_eq!(done(&cluster, 0, "cluster open --json").await.json(), json!({ "changed": false }));
+    assert_eq!(
+        done(&cluster, joined, "cluster open --json").await.json(),
+        json!({ "changed": true, "cluster_keys": [] })
+    );
+    assert_eq!(done(&cluster, 0, "cluster open --json").await.json(), json!({ "changed": false, "cluster_keys": [] }));
     for node in [0, joined] {
         assert!(!cluster.client(node).check(CHECK, minimize()).await.unwrap().allowed, "node {node}");
     }
@@ -112,7 +115,7 @@ async fn a_restore_raises_the_feature_level_unless_it_opens_the_cluster() {
     restore(&mut cluster, &location, &["--open"]).await;
     assert_eq!(cluster.status(0).await.feature_level, 16);
     assert!(cluster.client(0).check(CHECK, fully()).await.unwrap().allowed);
-    assert_eq!(done(&cluster, 0, "cluster open --json").await.json(), json!({ "changed": false }));
+    assert_eq!(done(&cluster, 0, "cluster open --json").await.json(), json!({ "changed": false, "cluster_keys": [] }));
 
     restore(&mut cluster, &location, &[]).await;
     assert_eq!(cluster.status(0).await.feature_level, 17);

@@ -88,7 +88,7 @@ async fn a_store_is_a_tenants_own_until_it_is_deleted() {
     done(&at(0, &["store", "list"]).await);
     let gone = in_store(0, &id, &check).await;
     assert!(gone.code == FAILED && gone.err.contains(&id), "{gone:?}");
-    done(&at(2, &["store", "create", "acme"]).await);
+    done(&at(2, &["store", "create", "acme", "--reuse-name"]).await);
     let empty = in_store(0, "acme", &["schema", "read"]).await;
     assert!(empty.code == FAILED && empty.err.contains("no schema"), "another store has the name: {empty:?}");
     cluster.assert_same_state().await;

@@ -2,6 +2,7 @@
 
 mod audit;
 mod audit_commands;
+mod cluster_keys;
 pub(crate) mod key_bindings;
 mod other_users;
 mod tls;
