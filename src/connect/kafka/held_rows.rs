@@ -217,6 +217,12 @@ impl HeldRows {
         self.tables().next().is_some()
     }
 
+    /// The tables of the rows that are unseen, but not held.
+    pub(super) fn tables_of_others(&self) -> impl Iterator<Item = &String> {
+        let in_next_table = move |row: &&RowId| self.others.range(RowId::new(&format!("{}\0", row.table), "")..).next();
+        std::iter::successors(self.others.first(), in_next_table).map(|row| &row.table)
+    }
+
     fn has_others_in(&self, table: &str) -> bool {
         self.others.range(RowId::new(table, "")..).next().is_some_and(|row| row.table == table)
     }

@@ -192,7 +192,11 @@ impl Source for Topics {
     /// Bans that are kept hold nothing up, and neither do rows that are sent again.
     fn awaits_sweep(&self) -> bool {
         match &self.held {
-            Some(held) => !held.others.is_empty(),
+            // A row that others only look up has left their joins already.
+            Some(held) => held.tables_of_others().any(|table| {
+                !self.topic_names.contains_key(table)
+                    || TableName::parse(table).is_none_or(|table| self.effects.can_grant(&table))
+            }),
             None => !self.reconcile.must_resend && (self.has_unseen_grants || !self.late.are_expected()),
         }
     }
