@@ -13,6 +13,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from closed_cluster import check_and_open
+from cluster_keys import ClusterKeys
 from contextual import compare_contextual
 from harness import KEY
 from lagging_node import revoke_beside_lagging_node
@@ -80,6 +81,7 @@ class World:
         self.replace_flag: list[str] = []  # names the cluster of the latest backup
         self.alarm_key = ""
         self.readers = ReaderKeys(cluster)
+        self.cluster_keys = ClusterKeys()
         self.keyed_calls = KeyedCalls(cluster)
         self.tables = PermissionTables(cluster, postgres)
         self.focus = QUERIES[0]
@@ -93,6 +95,7 @@ class World:
         self.readers.create()
         cluster.flags += [f"--key-file={cluster.folder}/keys.toml"]
         cluster.form()
+        self.cluster_keys.create(cluster)
         self.write_schema(self.model.variant)
         self.create_other_stores()
         cluster.write("scim.token", SCIM_TOKEN)
@@ -121,6 +124,7 @@ class World:
         eventually("SCIM is served", lambda: cluster.scim("GET", "/Users")[0] == 200)
         self.wait_for_rows()
         if is_closed:
+            self.cluster_keys.repeat_removals(cluster)
             check_and_open(cluster, self.readers.secrets[-1])
         eventually("the edge is ready", lambda: request(cluster.edge_port, "GET", "/readyz", None, {})[0] == 200)
         self.tables.start()
@@ -140,6 +144,7 @@ class World:
         compare_listed_versions(self.cluster, self.model)
         compare_second_store(self.cluster, self.model)
         self.readers.compare()
+        self.cluster_keys.compare(self.cluster)
         if not self.cluster.call("/quorate/v1/points/waitenforced", {"zookie": zookie})[0]["enforced"]:
             raise Violation("not enforced", zookie)
         self.past.append(Moment(rfc3339(time.time()), self.model.allowed()))
@@ -389,10 +394,12 @@ class World:
 
     def replace_key(self) -> None:
         self.readers.replace()
+        self.cluster_keys.replace(self.cluster)
 
     def back_up(self) -> None:
         [backup] = self.cluster.run("backup", "create", "--to=backups", *self.replace_flag)
         self.replace_flag = [f"--replace-cluster={backup['lineage']}"]
+        self.cluster_keys.note_backup()
         self.backup = (copy.deepcopy(self.model), len(self.past))
 
     def restore(self) -> None:
