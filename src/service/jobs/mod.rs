@@ -295,7 +295,8 @@ impl JobService {
 
 fn unknown(job: u64) -> Error {
     let message = format!(
-        "there is no job {job} of this key: it was abandoned, had no call for 5 minutes, or ended over 10 minutes ago; begin \
+        "there is no job {job} of this key: it was abandoned, had no call for 5 minutes, lost a relation to a \
+         source, or ended over 10 minutes ago; begin \
          another job"
     );
     Error::new(ErrorCode::UnknownJob, message)

@@ -233,8 +233,7 @@ async fn a_job_replaces_values_and_an_abandoned_one_leaves_nothing() {
     assert_eq!(jobs.status(STORE, idle).expect("known").phase, JobPhase::Staging, "its client may still come");
     for _ in 0..3 {
         let now = site.services.backend.views().expect("attached").now();
-        *site.node.cluster_time.lock() =
-            TimestampMs(now.max(*site.node.cluster_time.lock()).0 + limits::JOB_OUTCOME_MS);
+        *site.node.cluster_time.lock() = TimestampMs(now.0 + limits::JOB_OUTCOME_MS);
         advance().await;
     }
     assert_eq!(*jobs.jobs(STORE).expect("readable"), StoreJobs::default());
@@ -397,4 +396,25 @@ async fn a_source_that_is_removed_with_its_relationships_kept_leaves_nothing_of_
     connector.send(JobMark::Continues, &[("1", ""), ("2", "doc:a#viewer@user:zoe")]).await;
     while !site.services.sources.remove_source(call(), source(), true).await.expect("it exists").done {}
     assert_eq!(site.stored().await, ["doc:a#banned@user:zoe"]);
+}
+
+#[tokio::test]
+async fn a_job_that_ignores_deletions_brings_a_revoked_grant_back() {
+    let site = Site::with(&[]).await;
+    let job = site.staged(&["+doc:a#viewer@user:a"]).await;
+    let object = ObjectRef::new("user", "a").expect("valid");
+    Mutant::JobUndoesRevocations
+        .during(|| site.node.apply(DeleteObject { store: STORE, object, limit: 9, request: None }.into()));
+    site.publish(job);
+    assert_eq!(site.stored().await, ["doc:a#viewer@user:a"]);
+}
+
+#[tokio::test]
+async fn a_new_source_need_not_wait_for_the_job_of_a_dead_client() {
+    let site = Site::with(&[]).await;
+    let (displaced, other) =
+        (site.staged(&["+doc:a#viewer@user:a"]).await, site.staged(&["+doc:a#owner@user:a"]).await);
+    Connector::open(&site);
+    let phase = |job| site.services.jobs.status(STORE, job).expect("known").phase;
+    assert_eq!([displaced, other].map(phase), [JobPhase::Discarded, JobPhase::Staging]);
 }

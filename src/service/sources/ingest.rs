@@ -121,7 +121,8 @@ impl SourceService {
                 IngestResult::Stored { .. } => "repeated",
                 IngestResult::Elsewhere(_) => "elsewhere",
                 IngestResult::Lost(_) => "lost",
-                IngestResult::Full { .. } | IngestResult::Publishing => "full",
+                IngestResult::Full { .. } => "full",
+                IngestResult::Publishing => "publishing",
                 IngestResult::ReconcileDue(_) => "unreconciled",
             });
             Ok(ingested)

@@ -26,9 +26,10 @@ pub(in crate::apply) fn refuse(jobs: &JobTable, store: Option<StoreId>, change: 
             ReleaseChange::StartRollout(start) => orphan(jobs, &start.orphan_guards),
             _ => None,
         },
-        // A source would take the job's tuples for those of its rows.
+        // A source would take the job's tuples for those of its rows. A client's job that has not ended is discarded instead.
         CommandBody::ChangeSource(ChangeSource { source, change: SourceChange::Register { relations }, .. }) => jobs
             .open()
+            .filter(|job| job.source.is_some() || job.is_publishing())
             .find(|job| job.source.as_ref() != Some(source) && !job.relations.is_disjoint(relations))
             .map(|job| Refusal::Source(SourceRefusal::UnfinishedJob { job: job.id })),
         // A staged deletion would miss the tuple in its new relation.
@@ -71,6 +72,15 @@ pub(in crate::apply) fn follow<B: StateBatch>(
     }
     let has_open_jobs = |store: &StoreId| jobs.get(store).is_some_and(|jobs| jobs.open().next().is_some());
     let Some(store) = descriptor.store.filter(has_open_jobs) else { return Ok(()) };
+    if let CommandBody::ChangeSource(ChangeSource { change: SourceChange::Register { relations }, .. }) = change
+        && outcome.refusal().is_none()
+    {
+        return table::update(batch, jobs, context, store, |_, jobs| {
+            let is_displaced = |job: &&mut Job| job.source.is_none() && !job.relations.is_disjoint(relations);
+            jobs.jobs.iter_mut().filter(is_displaced).for_each(|job| job.finish(context, JobState::Discarded));
+            Ok(())
+        });
+    }
     let (keys, filters) = match outcome.refusal() {
         None => (named_keys(change), filters_of(descriptor)),
         // The client learns that the tuple is absent, and may rely on that.
