@@ -101,9 +101,9 @@ async fn an_auditor_can_query_past_access_and_the_writes_that_granted_it() {
     let report = done(cluster, auditor, &review).await.out;
     let lines: Vec<&str> = report.lines().skip(1).collect();
     let expected = [
-        ("payment:5,approve,user:ada,,payment:5#approver@group:finance#member,", "Z,client.keys[0],"),
-        ("payment:5,approve,user:ada,,group:finance#member@user:ada,", "Z,hr,\"Zoë,100%\""),
-        ("payment:5,view,user:*,except user:eve,payment:5#viewer@user:*,", "Z,client.keys[0],"),
+        ("payment:5,approve,user:ada,,payment:5#approver@group:finance#member,", "Z,client.keys[0],,"),
+        ("payment:5,approve,user:ada,,group:finance#member@user:ada,", "Z,hr,\"Zoë,100%\","),
+        ("payment:5,view,user:*,except user:eve,payment:5#viewer@user:*,", "Z,client.keys[0],,"),
     ];
     let fits = lines.iter().zip(expected).all(|(line, (start, end))| line.starts_with(start) && line.ends_with(end));
     assert!(fits && lines.len() == expected.len(), "{report}");

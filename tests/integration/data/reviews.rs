@@ -34,7 +34,8 @@ async fn payouts(count: usize) -> Cluster {
     let home = tempfile::tempdir().expect("a directory");
     let (schema, lines) = (home.path().join("schema.zed"), home.path().join("payouts.txt"));
     fs::write(&schema, SCHEMA).expect("writable");
-    let payouts: Vec<String> = (0..count).map(|number| format!("payout:p{number}#account@account:main")).collect();
+    let mut payouts: Vec<String> = (0..count).map(|number| format!("payout:p{number}#account@account:main")).collect();
+    payouts.extend((0..10 * count).map(|number| format!("payout:p{}#banned@user:other{number}", number % count)));
     fs::write(&lines, payouts.join("\n")).expect("writable");
     output(&cluster, &format!("schema write {} --actor architect", schema.display())).await;
     output(&cluster, &format!("relationship import {}", lines.display())).await;
@@ -69,8 +70,8 @@ async fn the_actor_appears_wherever_the_key_does() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_review_of_a_type_shows_each_conditional_grant_with_its_path_and_its_lifted_bans() {
-    // More than a page of relationships, and than a bulk check.
-    const PAYOUTS: usize = 1_005;
+    // More than fit into a bulk check, and with their bans more than a page of relationships.
+    const PAYOUTS: usize = 105;
     let cluster = payouts(PAYOUTS).await;
     output(&cluster, "relationship touch payout:p7#banned@user:ann payout:p8#banned@user:ann").await;
     output(&cluster, "relationship delete payout:p7#banned@user:ann --actor friend").await;
