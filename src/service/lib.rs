@@ -28,6 +28,7 @@ mod floors;
 mod history;
 mod inline_tries;
 mod jobs;
+mod keys;
 mod lookup;
 mod mutants;
 pub mod openfga;
@@ -72,6 +73,7 @@ pub use history::{
     UndoAnswer, UndoResult, Undone,
 };
 pub use jobs::{JobList, JobPhase, JobService, JobStatus, StageChanges};
+pub use keys::{KeyPage, KeyService, ListedKey, RemovedKey};
 pub use lookup::{
     ExpandAnswer, FilterAnswer, LookupResources, LookupService, LookupSubjects, ResourceStream, ResourceWithCursor,
     SubjectCursors, SubjectStream,

@@ -1,8 +1,5 @@
 //! Assembles the services of a node over one [`Backend`], and connects them to the node's lifecycle.
 
-#[path = "keys/mod.rs"]
-mod keys;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -13,14 +10,13 @@ use quorate_runtime::config::{DefaultConsistency, ForeignZookies, OpenfgaSection
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use self::keys::KeyService;
 use crate::backend::Backend;
 use crate::openfga::OpenfgaService;
 use crate::overload::AdmissionControl;
 use crate::{
-    CheckService, CounterService, EnforcementService, FloorService, HistoryService, JobService, LookupService,
-    PlaygroundService, ReleaseService, SchemaService, ServiceLimits, ShadowService, SourceService, StoreService,
-    SuspensionService, TupleService, VersionService, WatchService,
+    CheckService, CounterService, EnforcementService, FloorService, HistoryService, JobService, KeyService,
+    LookupService, PlaygroundService, ReleaseService, SchemaService, ServiceLimits, ShadowService, SourceService,
+    StoreService, SuspensionService, TupleService, VersionService, WatchService,
 };
 
 /// The use cases, by area. Created when the node starts, so that the public API can listen. While the node is not a
