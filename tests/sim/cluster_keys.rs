@@ -14,7 +14,7 @@ use quorate_core::model::{Author, Error, ErrorCode, Revision, StoreId};
 use quorate_raft::MemberChange;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::security::{KeyEntry, Keyring, Scope, generate_cluster_secret};
-use quorate_service::{Call, Services, StalenessBound, WriteTuples, with_author};
+use quorate_service::{Call, Services, StalenessBound, with_author};
 use quorate_state_machine::FeatureLevel;
 
 use crate::client::{Answer, Clients, call};
@@ -35,7 +35,9 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// The keyring of each process.
 #[derive(Clone, Default)]
-struct Keyrings(Arc<Mutex<Vec<(Weak<Services>, Weak<Keyring>)>>>);
+struct Keyrings(Arc<Mutex<Vec<NodeKeyring>>>);
+
+type NodeKeyring = (Weak<Services>, Weak<Keyring>);
 
 impl Keyrings {
     fn of(&self, services: &Arc<Services>) -> Arc<Keyring> {
@@ -102,11 +104,12 @@ impl KeyClient {
         }
     }
 
-    /// The write of a call that was admitted earlier.
+    /// The write of a call that was admitted earlier: the worst one, which creates another key.
     async fn write(self, services: Arc<Services>, _: Arc<Keyring>) -> Result<(), Error> {
         let cluster_key = *self.id.lock();
+        let heir = KeyEntry::of_key(&format!("heir-of-{}", self.name), &generate_cluster_secret(), &[Scope::Write]);
         let author = Author { key: self.name, cluster_key, ..Author::default() };
-        with_author(author, services.tuples.write_tuples(key_call(), WriteTuples::default())).await.map(drop)
+        with_author(author, services.keys.create(key_call(), heir, None)).await.map(drop)
     }
 
     /// Repeats `work` at any node until it succeeds; `false` if the run ends before.

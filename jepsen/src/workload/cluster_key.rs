@@ -16,7 +16,7 @@ pub(super) async fn run(stage: RunContext, number: usize) {
         (1..=stage.cluster.size()).map(|node| stage.cluster.client_in(Store::Default, node)).collect();
     let work = async {
         let mut turn = number;
-        for count in 0_u64.. {
+        for count in 0..=u64::MAX {
             let (name, secret) =
                 (format!("chaos-{number}-{count}"), format!("quorate-cluster-{number:016}{count:016}"));
             while next_node(&nodes, &mut turn).await.create_key(&name, &secret).await.is_err() {}

@@ -105,7 +105,7 @@ async fn a_service_creates_the_key_of_a_tenant_which_goes_with_its_store() {
     for line in ["store delete acme --yes", "store create acme", "store create legacy", "store delete legacy --yes"] {
         done(&cluster, KEY, line).await;
     }
-    refused(&cluster, &secret, "store show --store acme", "invalid preshared key").await;
+    refused(&cluster, &secret, "store show --store acme", "the API key is not valid").await;
     refused(&cluster, KEY, "store create legacy", "the key old").await;
     done(&cluster, KEY, "store create legacy --reuse-name").await;
 
@@ -120,7 +120,8 @@ async fn a_service_creates_the_key_of_a_tenant_which_goes_with_its_store() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_can_be_limited_to_relations_to_backups_and_in_time() {
     let home = tempfile::tempdir().expect("a directory");
-    let cluster = Cluster::form_with(1, Settings { gateway: true, ..Settings::default() }).await;
+    let flags = vec!["--metrics-listen=127.0.0.1:0".to_owned()];
+    let cluster = Cluster::form_with(1, Settings { gateway: true, flags, ..Settings::default() }).await;
     let schema = "definition user {} definition org { relation member: user\n relation admin: user }";
     cluster.client(0).write_schema(schema).await.expect("valid");
     let hr = create(&cluster, "hr --scope read,write --only-relation org#member --expires 2999-01-01T00:00:00Z").await;
