@@ -138,6 +138,25 @@ def revocation_during_import(transfer: Transfer) -> None:
     assert store.stored() == frozenset(fillers[0] + fillers[1])
 
 
+def revocation_before_staging(transfer: Transfer, last_lines: list[str]) -> None:
+    """Nor does it undo a revocation of a line that it has not staged yet. But it keeps its bans, and renews what has expired."""
+    side = transfer.target
+    store = side.new_store("use expiration\n" + SCHEMA.replace(": user |", ": user | user with expiration |"))
+    grant, member, ban, expiring = "doc:a#reader@user:a", "team:a#member@user:a", "doc:a#banned@user:a", "doc:b#reader@user:a"
+    store.change(frozenset([grant, member, ban]))
+    store.command("relationship", "write", f"{expiring}[expiration:2001-01-01T00:00:00Z]")
+    # More than a pipe holds, so the import has begun once they are sent.
+    fillers = [f"doc:{'x' * 1000}{number}#reader@user:b" for number in range(4)] * 100
+    command = [side.binary, "relationship", "import", "-", "--format=lines", "--json", f"--store={store.id}", f"--endpoint={side.address}"]
+    with subprocess.Popen(command, env=side.environment, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, text=True) as client:
+        assert client.stdin
+        print(grant, *fillers, sep="\n", file=client.stdin, flush=True)
+        store.change(frozenset(), frozenset([grant, member, ban, expiring]))
+        client.communicate("\n".join([expiring, *last_lines]), PATIENCE)
+        assert client.returncode == 0
+    assert store.stored() == frozenset([*fillers, expiring, *last_lines]) - {member}
+
+
 def deletion_by_several_filters(transfer: Transfer) -> None:
     before, _ = transfer.states()
     store = transfer.target.new_store(SCHEMA)

@@ -1,6 +1,6 @@
 //! What the schemas of a store say about the order of its changes, and so which changes need no job.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::model::{Language, TypeRelation};
@@ -25,6 +25,8 @@ pub struct StoreOrder {
     active: Option<(Schema, String)>,
     /// Whether each relation may restrict, by its type and name.
     restricts: BTreeMap<String, BTreeMap<String, bool>>,
+    /// The relations of the active schema, apart from those that can only take access away.
+    granting: BTreeSet<TypeRelation>,
     /// Whether a relationship can have a caveat or an expiration.
     has_qualifiers: bool,
     /// Whether the store has OpenFGA's models, and so can have relationships that its schema does not accept.
@@ -65,10 +67,16 @@ impl StoreOrder {
                 restricts.entry(definition.name.to_string()).or_default().insert(name.to_string(), may_restrict);
             }
         }
+        let granting = schemas.iter().take(1).flat_map(|active| active.definitions.values()).flat_map(|definition| {
+            let written = definition.members.iter().filter(|(_, member)| member.written().is_some());
+            written.map(|(name, _)| TypeRelation { object_type: definition.name.clone(), relation: name.clone() })
+        });
+        let granting = granting.filter(|relation| !order.only_restricts(relation)).collect();
         drop(order);
         Self {
             active: schemas.into_iter().next().map(|schema| (schema, zookie)),
             restricts,
+            granting,
             has_qualifiers,
             has_models: false,
         }
@@ -91,6 +99,11 @@ impl StoreOrder {
     /// The same for the relation of `relationship`.
     pub fn may_restrict_as(&self, Relationship { resource, relation, .. }: &Relationship) -> bool {
         self.may_restrict(resource.as_ref().map_or("", |it| &it.object_type), relation)
+    }
+
+    /// Whether the active schema has this relation, and deleting one of its relationships may be a revocation.
+    pub fn may_grant(&self, relation: &TypeRelation) -> bool {
+        self.granting.contains(relation)
     }
 
     /// Whether `filter` can match a relationship that restricts.

@@ -16,10 +16,10 @@ use quorate_convert::to_stored_tuple;
 use quorate_core::model::{Tuple, TupleKey, TypeRelation};
 use quorate_validation::text_format::line_reader::{LineError, Records};
 use quorate_validation::text_format::relationship_syntax::relationship_to_wire;
-use quorate_wire::authzed::v1::{Relationship, RelationshipFilter};
+use quorate_wire::authzed::v1::Relationship;
 use tokio::runtime::Handle;
 
-use super::disambiguation::first;
+use super::import_revocations::{is_in_use, relation_of};
 
 /// In [`LastLines`]: no spooled line of the relationship is written.
 const NEVER: u64 = u64::MAX;
@@ -58,11 +58,6 @@ pub(super) struct LaterGrants {
     pub(super) bytes: u64,
 }
 
-pub(super) fn filter_of(TypeRelation { object_type, relation }: &TypeRelation) -> RelationshipFilter {
-    let (resource_type, optional_relation) = (object_type.to_string(), relation.to_string());
-    RelationshipFilter { resource_type, optional_relation, ..RelationshipFilter::default() }
-}
-
 impl LaterGrants {
     /// The relations in which a grant of the file may be stored already, and so may be revoked meanwhile.
     pub(super) fn relations_in_use(&self) -> impl Iterator<Item = &TypeRelation> {
@@ -94,10 +89,10 @@ pub(super) struct StagedLines<R> {
 impl<R> StagedLines<R> {
     /// Whether the store has relationships in the relation of `key`, or may have.
     fn is_in_use(&self, key: &TupleKey) -> bool {
-        let relation = TypeRelation { object_type: key.resource.object_type.clone(), relation: key.relation.clone() };
+        let relation = relation_of(key);
         let known = self.later.lock().in_use.get(&relation).copied();
         known.unwrap_or_else(|| {
-            let is_in_use = !matches!(self.runtime.block_on(first(&self.cluster, filter_of(&relation))), Ok(None));
+            let is_in_use = self.runtime.block_on(is_in_use(&self.cluster, &self.order, &relation));
             self.later.lock().in_use.insert(relation, is_in_use);
             is_in_use
         })

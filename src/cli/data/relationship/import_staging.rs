@@ -6,25 +6,23 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
 use parking_lot::Mutex;
-use quorate_cli_common::call_error::CallError;
-use quorate_cli_common::connection::{Connection, ConnectionArgs, WatchEvent, WatchOptions};
+use quorate_cli_common::connection::{Connection, ConnectionArgs};
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::id_spelling;
 use quorate_cli_common::job::{Job, Published, StoreOrder, is_lack_of_space};
 use quorate_cli_common::output::progress;
-use quorate_convert::{Zookie, to_stored_tuple};
 use quorate_core::model::{Tuple, limits};
 use quorate_validation::text_format::line_reader::{LineError, Records};
+use quorate_wire::authzed::v1::WriteRelationshipsRequest;
 use quorate_wire::authzed::v1::relationship_update::Operation;
-use quorate_wire::authzed::v1::{WatchKind, WatchRequest, WriteRelationshipsRequest, ZedToken};
 use tokio::runtime::Handle;
 
 use super::import_batches::{self, WrittenBatch};
 use super::import_conflicts::{Conflict, WrittenRelations};
-use super::import_split::{LaterGrants, StagedLines, filter_of};
+use super::import_revocations::Revocations;
+use super::import_split::{LaterGrants, StagedLines};
 use super::import_stats::ImportStats;
 use super::narrow::{self, RefusedBatch};
-use super::undo::latest_zookie;
 use super::write::write_request;
 use crate::batch_reader::{Batch, Batches, Duplicates};
 use crate::value_speller::ValueSpeller;
@@ -76,6 +74,7 @@ pub(super) struct Staging<'a> {
     later: Arc<Mutex<LaterGrants>>,
     job: Job,
     relations: WrittenRelations,
+    revocations: Revocations<'a>,
     /// The lines that are staged.
     pub(super) summary: ImportStats,
     /// The number of their relationships, without values that a later one has replaced.
@@ -104,6 +103,7 @@ impl<'a> Staging<'a> {
             later: Arc::default(),
             job: Job::new(cluster, PATIENCE),
             relations: WrittenRelations::default(),
+            revocations: Revocations::new(connection, cluster),
             summary: ImportStats::new(skip),
             count: 0,
             skipped: None,
@@ -165,7 +165,12 @@ impl<'a> Staging<'a> {
 
     /// `None` if the cluster refuses the batch. Staging its parts then finds the line, and writes none before it.
     async fn write_at_once(&mut self, batch: &Batch<Tuple>) -> Result<Option<StagedWrite>, StagingStop> {
-        let request = touches(self.connection, self.values, batch.items.clone()).await;
+        let has_waited = self.later.lock().count > 0;
+        if has_waited {
+            self.revocations.catch_up(&self.order, &batch.items).await.map_err(StagingStop::Failed)?;
+        }
+        let items = self.revocations.without_revoked(batch.items.clone());
+        let request = touches(self.connection, self.values, items).await;
         let count = request.updates.len() as u64;
         self.has_ended = true;
         let sent = import_batches::send(self.cluster, request).await;
@@ -203,8 +208,11 @@ impl<'a> Staging<'a> {
                 self.relations.add(schema, *line, &tuple.key);
             }
         }
+        self.revocations.catch_up(&self.order, &batch.items).await.map_err(StagingStop::Failed)?;
         let (connection, values, job, count) = (self.connection, self.values, &self.job, &Mutex::new(0));
+        let revocations = &self.revocations;
         let stage = |items: Vec<Tuple>| async move {
+            let items = revocations.without_revoked(items);
             let (began, updates) = (Instant::now(), touches(connection, values, items).await.updates);
             let staged = updates.len() as u64;
             job.stage(updates).await?;
@@ -227,41 +235,11 @@ impl<'a> Staging<'a> {
     }
 
     /// The grants that remain to be written, without those that somebody has revoked since the import began.
-    pub(super) async fn later_grants(&self) -> Result<LaterGrants, Failure> {
+    pub(super) async fn later_grants(&mut self) -> Result<LaterGrants, Failure> {
         let mut later = std::mem::take(&mut *self.later.lock());
-        let mut filters: Vec<_> = later.relations_in_use().map(filter_of).collect();
-        let Some(start) = self.order.zookie().filter(|_| !filters.is_empty()) else { return Ok(later) };
-        if filters.len() > limits::WATCH_FILTERS {
-            filters.clear();
-        }
-        let revision = |token: &str| Zookie::decode(token).ok().map(|zookie| zookie.revision);
-        let end = revision(&latest_zookie(self.cluster).await?);
-        let kinds = [WatchKind::IncludeRelationshipUpdates, WatchKind::IncludeCheckpoints];
-        let request = WatchRequest {
-            optional_start_cursor: Some(ZedToken { token: start.to_owned() }),
-            optional_relationship_filters: filters,
-            optional_update_kinds: kinds.map(i32::from).to_vec(),
-            ..WatchRequest::default()
-        };
-        let mut watch =
-            self.connection.open_streams()?.watch(WatchOptions { patience: PATIENCE, ..WatchOptions::new(request) });
-        let mut through = revision(start);
-        while through < end {
-            let message = match watch.next().await.expect("the events of a watch have no end") {
-                WatchEvent::Message(message) => message,
-                WatchEvent::Opened | WatchEvent::Interrupted(_) => continue,
-                WatchEvent::Failed(error) => {
-                    return Err(Failure::from(CallError::from(error)).at("the revocations since the import began"));
-                }
-            };
-            for update in message.updates {
-                let is_deleted = update.operation() == Operation::Delete;
-                let Ok(tuple) = to_stored_tuple(update.relationship.unwrap_or_default()) else { continue };
-                if is_deleted || !tuple.qualifiers.is_empty() {
-                    later.leave_out(&tuple.key);
-                }
-            }
-            through = through.max(revision(&message.changes_through.unwrap_or_default().token));
+        let relations: Vec<_> = later.relations_in_use().cloned().collect();
+        if let Some(start) = self.order.zookie().filter(|_| !relations.is_empty()) {
+            self.revocations.read(&relations, start, |key| later.leave_out(&key)).await?;
         }
         Ok(later)
     }
