@@ -28,7 +28,7 @@ use quorate_state_machine::{
     StoreJobs,
 };
 
-use crate::backend::Backend;
+use crate::backend::{Backend, is_lack_of_space};
 use crate::tuples::validation;
 use crate::{Call, TupleService, WriteTuples};
 
@@ -136,7 +136,20 @@ impl JobService {
                 }
                 let part = JobPart { continues: !ends, early };
                 let stage = StageUpdates { job, sequence, schema_revision, updates, times: written_at.clone(), part };
-                match self.propose(call, JobChange::Stage(stage)).await?.1 {
+                let refusal = match self.propose(call, JobChange::Stage(stage)).await {
+                    Ok((_, refusal)) => refusal,
+                    Err(error) if !is_lack_of_space(&error) => return Err(error),
+                    // An earlier attempt may have used up the space. After a refusal, the client would give this number to its
+                    // next changes, which would then count as a repetition.
+                    Err(error) => {
+                        self.backend.read_context(call, Requirement::FullyConsistent).await?;
+                        if self.jobs(call.store)?.find(job).is_none_or(|job| job.calls <= sequence) {
+                            return Err(error);
+                        }
+                        None
+                    }
+                };
+                match refusal {
                     None if ends => return self.finished_status(call, job).await,
                     None => return self.status(call.store, job),
                     Some(Refusal::SchemaChanged { .. }) => requirement = Requirement::FullyConsistent,

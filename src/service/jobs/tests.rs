@@ -261,13 +261,33 @@ async fn a_schema_cannot_orphan_staged_tuples_and_gates_the_rest_of_a_publicatio
 }
 
 #[tokio::test]
+async fn retiring_a_version_gates_the_rest_of_a_publication() {
+    let site = Site::with(&[]).await;
+    let releases = &site.services.releases;
+    let version =
+        releases.keep_schema(call(), SCHEMA.replace("= owner", "= viewer - owner")).await.expect("valid").version;
+    releases.release_schema(call(), version).await.expect("it is kept");
+    let grants = ["+doc:a#viewer@user:a", "+doc:a#viewer@user:b", "+doc:a#viewer@user:c", "+doc:a#viewer@user:d"];
+    let job = site.staged(&grants).await;
+    site.end(job);
+    assert!(site.step(job).expect("readable"));
+    releases.retire_schema(call(), version).await.expect("it is released");
+    assert_eq!(site.allows_at("doc:a#view@user:a", site.node.applied()).await, None);
+    while site.step(job).expect("readable") {}
+    assert_eq!(site.allows_at("doc:a#view@user:d", site.node.applied()).await, Some(true));
+}
+
+#[tokio::test]
 async fn staged_tuples_count_towards_the_limit_of_a_store() {
     use quorate_state_machine::{AlterStore, StoreAlteration};
     let site = Site::with(&[]).await;
     for change in [StoreAlteration::Count { earlier: 0 }, StoreAlteration::SetLimit { relationships: Some(2) }] {
         site.node.apply(AlterStore { store: STORE, change }.into());
     }
-    let job = site.staged(&["+doc:a#viewer@user:a", "+doc:a#viewer@user:b"]).await;
+    let grants = ["+doc:a#viewer@user:a", "+doc:a#viewer@user:b"];
+    let job = site.staged(&grants).await;
+    let repeated = StageChanges { job, updates: updates(&grants), ..StageChanges::default() };
+    site.services.jobs.stage(call(), repeated).await.expect("a repetition needs no room");
     let next = |text| StageChanges { job, sequence: 1, updates: updates(&[text]), ..StageChanges::default() };
     let refused = site.services.jobs.stage(call(), next("+doc:a#viewer@user:c")).await.expect_err("it is full");
     assert_eq!(refused.code, ErrorCode::ResourceExhausted);

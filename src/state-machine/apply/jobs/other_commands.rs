@@ -144,10 +144,16 @@ fn may_match(job: &Job, filter: &TupleFilter) -> bool {
         })
 }
 
-/// Whether a command lets a version of the schema evaluate queries that did not before.
+/// Whether a command adds or removes a version of the schema that evaluates queries. Either can move a change to another pass.
 fn changes_schemas_in_use(descriptor: &Descriptor<'_>, change: &CommandBody) -> bool {
     matches!(descriptor.trail, TrailRule::WriteSchema { .. } | TrailRule::ReleaseSchema(..))
-        || matches!(change, CommandBody::ChangeReleases(it) if matches!(it.change, ReleaseChange::StartRollout(_)))
+        || matches!(change, CommandBody::ChangeReleases(it) if matches!(
+            it.change,
+            ReleaseChange::StartRollout(_)
+                | ReleaseChange::FinishRollout { .. }
+                | ReleaseChange::StopRollout { .. }
+                | ReleaseChange::Retire { .. }
+        ))
 }
 
 /// After a change of the schema, planned steps are outdated, and the passes so far may have had the wrong order.
