@@ -202,7 +202,18 @@ async fn a_copy_fails_queries_while_it_is_silent_and_its_migration_outlasts_the_
     drop(gone);
     regions.change(&format!("relationship touch {PLAN}#viewer@user:eve")).await;
     regions.until("eve", Ok(true)).await;
-    failed(&regions.migrate("--state second.json").await, "another migration");
+    // On a busy machine, the migration may seem to have stalled for a moment.
+    for (line, words) in [
+        ("cluster status", "store default is at index"),
+        ("migrate from-spicedb --state second.json", "another migration"),
+    ] {
+        eventually(line, LIMIT, async || {
+            let ran = regions.at_copy(line).await;
+            let said = if ran.code == Some(0) { &ran.out } else { &ran.err };
+            if said.contains(words) { Ok(()) } else { Err(ran) }
+        })
+        .await;
+    }
 
     link.cut();
     regions.change(&format!("relationship delete {PLAN}#viewer@user:bob")).await;

@@ -104,7 +104,9 @@ function digest(overview, taken) {
     awaited,
     nodes,
     quarrel: quarrel(nodes),
-    problems: [...(overview.problems ?? []), ...(overview.notices ?? [])].toSorted((a, b) => Number(Boolean(b.critical)) - Number(Boolean(a.critical))),
+    problems: [...(overview.problems ?? []), ...(overview.notices ?? []).filter((it) => it.code !== "COPY_FOLLOWS")].toSorted(
+      (a, b) => Number(Boolean(b.critical)) - Number(Boolean(a.critical)),
+    ),
   };
 }
 

@@ -26,6 +26,8 @@ pub(super) struct ClusterOverview {
     relayed: BTreeSet<u64>,
     /// The leader, if the answers show an outage, but the cluster is known to work.
     confirmed_leader: Option<u64>,
+    /// The position and the age of each read-only store that follows its source, in words.
+    pub(super) copies: Vec<String>,
 }
 
 impl ClusterOverview {
@@ -49,6 +51,7 @@ impl ClusterOverview {
             reported: Vec::new(),
             relayed: BTreeSet::new(),
             confirmed_leader: None,
+            copies: Vec::new(),
         }
     }
 

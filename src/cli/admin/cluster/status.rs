@@ -85,7 +85,9 @@ pub(super) async fn survey(connection: &ConnectionArgs) -> Result<ClusterOvervie
         Ok(_) | Err(None) => None,
     });
     let unreached = unreached.collect();
-    let view = ClusterOverview::new(asked, answers.into_iter().map(Result::ok).collect());
+    let mut view = ClusterOverview::new(asked, answers.into_iter().map(Result::ok).collect());
+    let copies = overview.notices.iter().filter(|notice| notice.code == ProblemKind::CopyFollows.code());
+    view.copies = copies.map(|notice| notice.message.clone()).collect();
     let view = view.with_unreached(unreached).with_relayed(&statuses(overview)).with_reported_problems(reported);
     Ok(if problems(&view).iter().any(is_outage) { confirm_quorum(view, connection, &node, began).await } else { view })
 }
@@ -95,10 +97,15 @@ pub(super) async fn run(connection: &ConnectionArgs, args: StatusArgs) -> Result
     let view = survey(connection).await?;
     let mut output = Output::new();
     if connection.json {
-        output.json(&to_json(&view))?;
+        let mut document = to_json(&view);
+        if !view.copies.is_empty() {
+            document["copies"] = view.copies.clone().into();
+        }
+        output.json(&document)?;
     } else {
         view.print(&mut output)?;
         LeaseHolders::of(&view).print(&mut output)?;
+        view.copies.iter().try_for_each(|copy| output.line(copy))?;
         view.warnings().try_for_each(|warning| output.line(problem_text(&warning)))?;
     }
     output.flush()?;
