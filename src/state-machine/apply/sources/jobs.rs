@@ -88,7 +88,9 @@ pub(in crate::apply) fn apply<B: StateBatch>(
         complete_before: before.complete_to.0,
         ..Job::new(context, Some(source.clone()), metadata_of(source))
     };
-    let job = open.unwrap_or_else(new);
+    let mut job = open.unwrap_or_else(new);
+    // A source that was replaced counts its versions anew.
+    job.complete_before = job.complete_before.min(before.complete_to.0);
     if job.is_publishing() && command.may_change_relationships() {
         return Ok(refused(SourceRefusal::UnfinishedJob { job: job.id }));
     }
