@@ -46,6 +46,7 @@ impl RelationService for Handlers {
         request: Request<MoveRelationRequest>,
     ) -> Result<Response<MoveRelationResponse>, Status> {
         let call = call(&self.services, &request).await?;
+        idempotency_key(request.metadata())?;
         let asked = to_move(call.language, request.into_inner()).map_err(to_status)?;
         note_request(|| move_summary(&asked));
         let MovedPage { moved, deferred, unmoved, cursor, zookie } =

@@ -264,7 +264,7 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("SetStoreState", Admin, Cluster, AllTypes, &[Await]),
         ("ExportStore", Admin, Cluster, AllTypes, &[ReadOnly, Unsampled]),
         ("ImportStore", Admin, Cluster, AllTypes, &[AlsoWrites, DecidesNothing]),
-        ("WatchStore", Read, Store, AllTypes, &[Kind(Watch), Unsampled, CopiesSuspensions]),
+        ("WatchStore", Read, Store, AllTypes, &[Kind(Watch), Unsampled, NoSnapshot, CopiesSuspensions]),
         ("WriteCopy", Schema, Store, AllTypes, &[AlsoWrites, CopiesSuspensions]),
         // A sign of life, several times a second: it changes nothing that an auditor asks about.
         ("ReportCopy", Schema, Store, AllTypes, &[AlsoWrites, ReadOnly]),
