@@ -299,6 +299,16 @@ fn jobs(golden: &mut Golden) {
     }
 }
 
+fn copies(golden: &mut Golden) {
+    use quorate_state_machine::{ChangeCopy, CopyChange, CopyContent, CopyStep, PrimaryPosition};
+    let (lineage, index) = (Lineage(3), Revision::new(9));
+    let to = PrimaryPosition { lineage, store: StoreId::new(4), index, history_hash: 6 };
+    let (from, content) = (Revision::new(5), CopyContent::Schema { text: "s".to_owned() });
+    let step = CopyStep { copy_id: 1, run: 2, from, to, content, gate: Vec::new(), current_at: Some(TimestampMs(77)) };
+    golden
+        .record("copy_step", &CommandBody::from(ChangeCopy { store: StoreId::new(7), change: CopyChange::Step(step) }));
+}
+
 fn suspended(golden: &mut Golden) {
     let subject = ObjectRef::new("user", "tom").unwrap();
     let scope = SuspensionScope::Store(StoreId::DEFAULT);
@@ -583,6 +593,7 @@ fn records_and_messages_keep_their_bytes() {
     trail(&mut golden);
     suspended(&mut golden);
     jobs(&mut golden);
+    copies(&mut golden);
     clocks_and_votes(&mut golden);
     read_leases(&mut golden);
     backups_and_sizes(&mut golden);

@@ -191,7 +191,7 @@ async fn a_copy_refuses_another_store_and_a_primary_that_was_rolled_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_fails_queries_while_it_is_silent_and_its_migration_outlasts_the_outage() {
-    let regions = Regions::start(None).await;
+    let mut regions = Regions::start(None).await;
     failed(&regions.at_copy("store read-only default").await, "--max-silence");
     done(regions.at_copy("store read-only default --max-silence 5s").await);
     let link = Proxy::to(&regions.primary.nodes[0].client_address).await;
@@ -224,6 +224,8 @@ async fn a_copy_fails_queries_while_it_is_silent_and_its_migration_outlasts_the_
     assert_eq!((regions.views("bob").await, following.0.try_wait().unwrap()), (Ok(false), None));
 
     drop(following);
+    regions.copy.nodes[0].kill();
+    regions.copy.nodes[0].start().await;
     regions.until("ann", Err("maximum silence")).await;
     done(regions.at_copy("store promote default").await);
     assert_eq!(regions.views("ann").await, Ok(true));

@@ -25,10 +25,12 @@ pub struct SourceTable {
 
 impl SourceTable {
     pub(crate) fn read(store: &(impl StateStore + ?Sized)) -> Result<Self, StoreError> {
-        let Some(record) = store.meta(MetaKey::Sources)? else { return Ok(Self::default()) };
+        // A read-only copy has a maximum silence without any source.
+        let silences = Arc::new(silence::read(store)?);
+        let Some(record) = store.meta(MetaKey::Sources)? else { return Ok(Self { silences, ..Self::default() }) };
         let by_store: BTreeMap<StoreId, RelationOwners> = codec::decode_large(&record)
             .map_err(|e| StoreError::Corrupt { location: "owners", what: e.to_string() })?;
-        Ok(Self { by_store: Arc::new(by_store), silences: Arc::new(silence::read(store)?) })
+        Ok(Self { by_store: Arc::new(by_store), silences })
     }
 
     /// All sources, each with its store.
