@@ -186,7 +186,7 @@ mod tests {
         }
         for (flags, complaint) in [
             ("--only-call CheckPermission", "leaves the scope write no call"),
-            ("--only-call write=Check", "the calls are BulkImportRelationships, "),
+            ("--only-call write=Check", "BulkImportRelationships, DeleteObject, "),
             ("--only-type admin=doc", "the key has no scope admin"),
             ("--only-type raed=doc", "\"raed\" is not a scope"),
             ("--only-type read=doc,write=folder", "repeat the flag"),
