@@ -11,6 +11,7 @@ use tonic::{Request, Response, Status};
 use super::Handlers;
 use crate::audit::summary;
 use crate::authzed::{call, convert};
+use crate::headers::idempotency_key;
 use crate::key_binding::binding;
 use crate::to_status;
 
@@ -51,6 +52,7 @@ impl JobService for Handlers {
         request: Request<wire::BeginJobRequest>,
     ) -> Result<Response<wire::BeginJobResponse>, Status> {
         let call = call(&self.services, &request).await?;
+        idempotency_key(request.metadata())?;
         // A job has no types before its first changes.
         binding(&request)?;
         let job = self.services.jobs.begin(call, request.into_inner().metadata_json).await.map_err(to_status)?;
@@ -62,6 +64,7 @@ impl JobService for Handlers {
         request: Request<wire::StageChangesRequest>,
     ) -> Result<Response<wire::StageChangesResponse>, Status> {
         let call = call(&self.services, &request).await?;
+        idempotency_key(request.metadata())?;
         let binding = binding(&request)?;
         let wire::StageChangesRequest { job, sequence, updates, revoke_early, ends, written_at, any_model } =
             request.into_inner();
@@ -89,6 +92,7 @@ impl JobService for Handlers {
         request: Request<wire::AbandonJobRequest>,
     ) -> Result<Response<wire::AbandonJobResponse>, Status> {
         let call = call(&self.services, &request).await?;
+        idempotency_key(request.metadata())?;
         // Only the key that began a job can abandon it.
         binding(&request)?;
         let job = self.services.jobs.abandon(call, request.into_inner().job).await.map_err(to_status)?;
