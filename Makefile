@@ -31,7 +31,7 @@ test: packages-test
 test-slow: packages-test-slow packages-chaos
 	@.ci/parts test-build-all test-sim+test-expensive beside test-clusters test-console then \
 		docs+test-deny beside test-migrate test-deploy test-sdk then \
-		test-model+test-jobs beside test-regions then test-bystanders-sample test-churn-short test-connectors test-move test-filters \
+		test-model+test-jobs beside test-regions test-copies then test-bystanders-sample test-churn-short test-connectors test-move test-filters \
 		test-stored-data chaos
 
 # A filter that matches no test must fail.

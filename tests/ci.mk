@@ -146,6 +146,11 @@ test-migrate: packages-test-slow
 	$(BINARIES)
 	SEED="$(SEED)" SPICEDB="$(SPICEDB)" $(LIMITED) tests/migrate/run $(PROGRAM)
 
+## test-copies: a short random history at a primary and its copy, and mutants that it must catch; ARGS="--help" lists the options
+test-copies: packages-test-slow
+	$(BINARIES)
+	$(LIMITED) tests/copies/run $(PROGRAM) $(ARGS)
+
 ## test-move: stores that move between two clusters behind nginx; ARGS="--help" lists the options
 test-move: packages-test-slow
 	$(BINARIES)

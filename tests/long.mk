@@ -50,6 +50,11 @@ test-transfers: packages-test-slow
 	$(BINARIES)
 	$(LIMITED) tests/jobs/run-transfers $(PROGRAM) --jobs 25 --slow --mutants
 
+## test-copies-long: `make test-copies` for ten minutes, with three nodes in each cluster, and all mutants; option: SEED. Not in CI
+test-copies-long: packages-test-slow
+	$(BINARIES)
+	tests/copies/run $(PROGRAM) --all --seconds 600 --nodes 3 --seed $(or $(SEED),1)
+
 ## test-move-all: `make test-move`, and stores that PostgreSQL and SCIM feed, and a pause of a minute. Not in CI
 test-move-all: packages-test-slow
 	$(BINARIES)
