@@ -17,7 +17,8 @@ from tools import succeed
 KEY_PAGES = [Path("docs/operate/deploying.md"), Path("deploy/kubernetes/README.md")]
 RUNBOOKS = [Path("docs/runbook.md"), Path("docs/operate/compromised-account.md")]
 # These work on files, or on an output's target. `connect verify` needs a database, and the same scope as `connect sources rows`.
-SKIPPED = ("--version", "audit search", "backup remove", "connect out status", "connect verify", "recover")
+# `migrate` is only named, as the command that keeps a copy.
+SKIPPED = ("--version", "audit search", "backup remove", "connect out status", "connect verify", "migrate", "recover")
 # The arguments of commands that the runbooks only mention.
 ARGUMENTS = {"backup run": "--to backups", "connect wait": "crm --lsn 0/1",
              "store move": "default --to 127.0.0.1:1 --yes"}
@@ -28,7 +29,7 @@ BACKUP_RUNS = "wrote the full backup"
 
 def runbook_commands(zookie: str, peer: str) -> list[list[str]]:
     """Each command once, from code blocks and from the text, with values for its placeholders."""
-    values = {"NODE": "99", "ZOOKIE": zookie, "LOCATION": "backups", "INSTANCE": "9f2c0a1b00c0ffee"}
+    values = {"NODE": "99", "ZOOKIE": zookie, "LOCATION": "backups", "STORE": "default", "INSTANCE": "9f2c0a1b00c0ffee"}
     flags = {"--endpoint": "", "--peer": f"--peer {peer}", "--at": f"--at {datetime.now(UTC).isoformat()}"}
     lines = set()
     for text in map(Path.read_text, RUNBOOKS):

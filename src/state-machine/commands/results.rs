@@ -43,7 +43,7 @@ pub enum CommandError {
     UnknownStore,
     /// Apply returned an outcome that this command cannot have.
     #[error("apply returned an outcome that this command cannot have: {0:?}")]
-    Foreign(Outcome),
+    Foreign(Box<Outcome>),
 }
 
 /// The result of an entry that was committed and applied. The same on every node.
@@ -69,7 +69,7 @@ impl Applied {
             Some(outcome) => Ok(ProposalResult { revision, repeated, outcome }),
             None if outcome == Outcome::Refused(Refusal::KeyReused) => Err(CommandError::KeyReused),
             None if outcome == Outcome::Refused(Refusal::UnknownStore) => Err(CommandError::UnknownStore),
-            None => Err(CommandError::Foreign(outcome)),
+            None => Err(CommandError::Foreign(Box::new(outcome))),
         }
     }
 }
@@ -352,7 +352,10 @@ mod tests {
         let current = Revision::new(3);
         let refused = applied(Outcome::Refused(Refusal::FloorsChanged { current }));
         assert_eq!(refused.clone().settle::<SetFloors>().unwrap().outcome, Err(FloorRefusal::Changed { current }));
-        assert_eq!(refused.clone().settle::<WriteTuples>().unwrap_err(), CommandError::Foreign(refused.outcome));
+        assert_eq!(
+            refused.clone().settle::<WriteTuples>().unwrap_err(),
+            CommandError::Foreign(Box::new(refused.outcome))
+        );
         let reused = applied(Outcome::Refused(Refusal::KeyReused));
         assert_eq!(reused.settle::<Deletion>().unwrap_err(), CommandError::KeyReused);
         let gone = applied(Outcome::Refused(Refusal::UnknownStore));

@@ -80,8 +80,8 @@ async fn a_review_of_a_type_shows_each_conditional_grant_with_its_path_and_its_l
     for grant in &grants {
         let through = grant["through"].as_array().expect("a list");
         let relations: Vec<&Value> = through.iter().map(|step| &step["relation"]).collect();
-        assert_eq!(relations[..2], [&json!("account"), &json!("approver")], "{grant}");
-        assert_eq!(through[1]["write"]["reason"], "HR-7");
+        assert_eq!(json!(relations), json!(["limit", "account", "approver"]), "{grant}");
+        assert_eq!(through[2]["write"]["reason"], "HR-7");
         let lifters: Vec<&Value> =
             grant["deleted_exclusions"].as_array().into_iter().flatten().map(|it| &it["write"]["actor"]).collect();
         assert_eq!(
