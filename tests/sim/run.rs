@@ -42,6 +42,8 @@ const RECOVERY_MS: u64 = 60_000;
 const RAISE_FAULTS_MS: u64 = 3_000;
 /// How long the nodes get to have the same log, before their disks are slowed down.
 const SETTLING_MS: u64 = 2_000;
+/// How long after a fault its failed probes can make a voter take over: their window of 12 seconds, and the takeover's patience.
+const PROBE_MEMORY_MS: u64 = 15_000;
 /// In one of so many runs, all nodes have `cluster.peers` from the beginning.
 const LISTED_ONE_IN: u64 = 7;
 /// In one of so many runs, names lead to the wrong hosts for a while.
@@ -335,6 +337,8 @@ impl World {
     }
 
     fn slow_down_disks(&mut self, clients: Clients) {
+        // An election does wait for disks, so no earlier fault may still cause one.
+        self.until(PROBE_MEMORY_MS, &mut None, |_| false);
         self.until(SETTLING_MS, &mut None, |world| world.settled_members().is_some());
         let Some(members) = self.settled_members() else { return };
         let reading = self.clients.spawn(clients.read_beside_slow_disks(members));
