@@ -40,7 +40,9 @@ class Output:
 
     def checks(self) -> dict[Grant, str]:
         """Without a context, as the tables are."""
-        grants = [(document, name, person) for document in DOCUMENTS for name in self.permissions for person in EVERYBODY]
+        # A row with an invalid id writes its restriction to the escaped id, which makes that a document too.
+        documents = [*DOCUMENTS, "no=20id"]
+        grants = [(document, name, person) for document in documents for name in self.permissions for person in EVERYBODY]
         items = [check_item(*grant) | {"context": {}} for grant in grants]
         [answer] = self.cluster.in_store(self.store).call("/v1/permissions/checkbulk", {"items": items, "consistency": FULL})
         return {grant: pair["item"]["permissionship"] for grant, pair in zip(grants, answer["pairs"], strict=True)}
