@@ -287,7 +287,7 @@ async fn a_backup_that_is_broken_off_leaves_nothing_behind() {
     unfit.args(["backup", "create", "--endpoint", &cluster.nodes[0].client_address, "--key", made.out.trim()]);
     unfit.arg("--to").arg(&repository);
     let unfit = run_command(unfit, LIMIT).await;
-    assert!(unfit.code == Some(1) && unfit.err.contains("admin"), "{unfit:?}");
+    assert!(unfit.code == Some(1) && unfit.err.contains("lacks the scope backup"), "{unfit:?}");
     assert_eq!(offline("backup list", &["--json"], &[("", &repository)]).await.out, "");
 
     // Two that nobody reads are the most; when they are left, their files go, and there is room again.
