@@ -141,7 +141,9 @@ def the_undo_of_an_operation_undoes_all_of_it(browser: Browser) -> None:
 
         quorate("relationship", "delete", "--resource-type", "document", "--in-steps", "--yes", "--reason", "emptied", *flag)
         assert viewers(flag) == 0
-        run(*undo_commands(browser, "emptied", "To undo the whole operation"))
+        # A job of this size is published as one write.
+        [deletion] = undo_commands(browser, "emptied", "1,006 deleted")
+        run(deletion)
         assert viewers(flag) == 1006
         run(whole)
         assert viewers(flag) == 1
