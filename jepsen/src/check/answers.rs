@@ -48,6 +48,28 @@ impl Truth<'_> {
         self.schemas.active_schemas.iter().map(|active_schemas| active_schemas.of_list(object)).collect()
     }
 
+    /// The right ids of a lookup or an expansion, if they are the same under all schemas that may be active; else `None`.
+    fn listed(&self, request: &Request) -> Option<BTreeSet<String>> {
+        let under = |schemas: &ActiveSchemas| {
+            if let Request::Resources { kind, permission, user, .. } = request {
+                Some(schemas.resources(self.state, kind, permission, user))
+            } else if let Request::Subjects { kind, id, permission, .. } = request {
+                Some(schemas.users(self.state, kind, id, permission))
+            } else if let Request::Expand { kind, id, permission, .. } = request {
+                Some(users(self.state, Rules::version(schemas.of_list((kind, id))), kind, id, permission))
+            } else {
+                None
+            }
+        };
+        self.agreed_under(under)?
+    }
+
+    /// The right answer, if it is the same under all schemas that may be active; else `None`.
+    fn agreed_under<T: Ord>(&self, decide: impl Fn(&ActiveSchemas) -> T) -> Option<T> {
+        let mut found: BTreeSet<T> = self.schemas.active_schemas.iter().map(decide).collect();
+        if found.len() == 1 { found.pop_first() } else { None }
+    }
+
     /// The versions that may answer a query of a request.
     fn of_query(&self, request: &Request, query: &Relationship) -> BTreeSet<usize> {
         match request {
@@ -139,12 +161,10 @@ impl Truth<'_> {
         match request {
             Request::List { kind, id, .. } => Some(self.state.list(kind, id.as_deref()).is_empty()),
             Request::Resources { kind, permission, user, .. } => {
-                let versions = self.of_list(("user", user));
-                self.agreed(&versions, |state, rules| resources(state, rules, kind, permission, user).is_empty())
+                self.agreed_under(|schemas| schemas.resources(self.state, kind, permission, user).is_empty())
             }
             Request::Subjects { kind, id, permission, .. } => {
-                let versions = self.of_list((kind, id));
-                self.agreed(&versions, |state, rules| users(state, rules, kind, id, permission).is_empty())
+                self.agreed_under(|schemas| schemas.users(self.state, kind, id, permission).is_empty())
             }
             Request::Write(_)
             | Request::Schema { .. }
@@ -201,7 +221,7 @@ impl Truth<'_> {
         at(earliest).filter(|right| at(latest) == Some(*right))
     }
 
-    /// Compares ids with those that the version that answers `asked_for` finds.
+    /// Compares ids with the right ones. `find` lists them under one version, to tell whether the versions differ.
     fn list(
         &self,
         verdicts: &mut Verdicts,
@@ -212,7 +232,7 @@ impl Truth<'_> {
         find: impl Fn(&State, &Rules) -> BTreeSet<String>,
     ) {
         let versions = self.of_list(asked_for);
-        let Some(right) = self.agreed(&versions, &find) else {
+        let Some(right) = self.listed(&operation.request) else {
             verdicts.answers.undecided += 1;
             return;
         };

@@ -22,6 +22,26 @@ pub fn users(state: &State, rules: &Rules, kind: &str, id: &str, permission: &st
     named.into_iter().filter(|user| is_allowed(state, rules, &query(kind, id, permission, user))).collect()
 }
 
+impl super::ActiveSchemas {
+    /// The list of [`resources`] that a node gives: what the list's version finds, and no check denies.
+    pub fn resources(&self, state: &State, kind: &str, permission: &str, user: &str) -> BTreeSet<String> {
+        let mut found = resources(state, Rules::version(self.of_list(("user", user))), kind, permission, user);
+        found.retain(|id| self.allows(state, &query(kind, id, permission, user)));
+        found
+    }
+
+    /// The list of [`users`] that a node gives: what the list's version finds, and no check denies.
+    pub fn users(&self, state: &State, kind: &str, id: &str, permission: &str) -> BTreeSet<String> {
+        let mut found = users(state, Rules::version(self.of_list((kind, id))), kind, id, permission);
+        found.retain(|user| self.allows(state, &query(kind, id, permission, user)));
+        found
+    }
+
+    fn allows(&self, state: &State, query: &Relationship) -> bool {
+        is_allowed(state, Rules::version(self.of_check(query)), query)
+    }
+}
+
 fn query(kind: &str, id: &str, permission: &str, user: &str) -> Relationship {
     Relationship {
         kind: kind.to_owned(),

@@ -40,7 +40,7 @@ impl ActiveSchemas {
         })
     }
 
-    /// The version that answers a list, by the object in the request: a user whose objects are wanted, or an object
+    /// The version that finds the candidates of a list, by the object in the request: a user whose objects are wanted, or an object
     /// whose users are.
     pub fn of_list(&self, (kind, id): (&str, &str)) -> usize {
         self.chosen(|rollout| rollout.has(kind, id))

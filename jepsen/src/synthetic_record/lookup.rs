@@ -6,7 +6,7 @@ use rand::RngExt as _;
 
 use super::{Simulation, Slot};
 use crate::history::{Answer, Outcome, ReadMetadata, Relationship, Request, Subject, Tree, Workload};
-use crate::oracle::{Rules, is_allowed, resources, users};
+use crate::oracle::{Rules, is_allowed};
 
 impl Simulation {
     pub(super) fn lookup(&mut self, slot: Slot) {
@@ -14,7 +14,6 @@ impl Simulation {
         let (index, state, active_schemas) = self.state(slot, mode);
         let beside = ReadMetadata::default();
         let names = |text: &str| text.to_owned();
-        let rules = |object| Rules::version(active_schemas.of_list(object));
         let found = |ids: BTreeSet<String>| {
             let index = (!ids.is_empty()).then_some(index);
             Answer::Found { index, beside: ReadMetadata::default(), ids: ids.into_iter().collect() }
@@ -24,18 +23,18 @@ impl Simulation {
         let (request, answer) = match self.random.random_range(0..5) {
             0 => {
                 let user = names("eve");
-                let answer = found(resources(&state, rules(("user", "eve")), "desk", "use", &user));
+                let answer = found(active_schemas.resources(&state, "desk", "use", &user));
                 (Request::Resources { mode, kind: desk, permission: names("use"), user, page: Some(1) }, answer)
             }
             1 => {
-                let answer = found(resources(&state, rules(("user", "ann")), "memo", "see", "ann"));
+                let answer = found(active_schemas.resources(&state, "memo", "see", "ann"));
                 (
                     Request::Resources { mode, kind: names("memo"), permission: see, user: names("ann"), page: None },
                     answer,
                 )
             }
             2 => {
-                let answer = found(users(&state, rules(("desk", "b")), "desk", "b", "use"));
+                let answer = found(active_schemas.users(&state, "desk", "b", "use"));
                 (Request::Subjects { mode, kind: desk, id: names("b"), permission: names("use") }, answer)
             }
             3 => {
