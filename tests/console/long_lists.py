@@ -141,10 +141,13 @@ def the_undo_of_an_operation_undoes_all_of_it(browser: Browser) -> None:
 
         quorate("relationship", "delete", "--resource-type", "document", "--in-steps", "--yes", "--reason", "emptied", *flag)
         assert viewers(flag) == 0
-        # A job of this size is published as one write.
-        [deletion] = undo_commands(browser, "emptied", "1,006 deleted")
-        run(deletion)
+        run(*undo_commands(browser, "emptied", "To undo the whole operation"))
         assert viewers(flag) == 1006
+        deletion = [BINARY, "relationship", "delete", "--resource-type", "document", "--in-steps", "--yes", *flag]
+        printed = subprocess.run(deletion, capture_output=True, text=True, timeout=120, check=True).stderr
+        assert viewers(flag) == 0
+        run(printed.rpartition("to undo: ")[2].splitlines()[0])
+        assert viewers(flag) == 1006, "the command line prints a command that undoes as much"
         run(whole)
         assert viewers(flag) == 1
 

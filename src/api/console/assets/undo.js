@@ -8,6 +8,7 @@ import { command, count, counted, fillWith, h } from "./dom.js";
 const MIGRATED = "ffffffffffffffff";
 const MAX_OPERATIONS = 10_000;
 const OPEN_COMMANDS = 10;
+const UPDATES_PER_WRITE = 1_000;
 
 /** An operation is taken to begin with a write if it has none in so many milliseconds before. */
 export const LONGEST_GAP = 60_000;
@@ -49,8 +50,9 @@ function commandsFor(writes) {
 export function undoOf(writes, whole) {
   const [{ token, operation, counts }] = writes;
   if (operation && !whole) return line("This operation may have earlier writes. A preview names the command that undoes all of them", `${token} --dry-run`);
-  // Without the zookie of a last write, the command also covers what a running operation still writes.
-  if (whole?.writes > 1) return line(`To undo the whole operation, ${counted(whole.writes, "write")} from index ${whole.first.index}`, `--operation ${operation}`);
+  // Without the zookie of a last write, the command also covers what a running operation still writes, and the filter that follows
+  // a deletion's job. That filter changes nothing, but would count as a later revocation.
+  if (whole && (whole.writes > 1 || counts.all > UPDATES_PER_WRITE)) return line(`To undo the whole operation, ${counted(whole.writes, "write")} from index ${whole.first.index}`, `--operation ${operation}`);
   if (writes.length > 1) return commandsFor(writes);
   return line(counts.found < counts.all ? `To undo all ${count(counts.all)} updates of this write` : "To undo", token);
 }

@@ -231,7 +231,8 @@ pub(super) async fn delete(
             failure.not_at(NOTHING_WRITTEN).at(format_args!("after {count} relationships were deleted"))
         })?;
         count += answer.relationships_deleted_count;
-        if let Some(zookie) = answer.deleted_at.as_ref().filter(|_| answer.relationships_deleted_count > 0) {
+        // Also a step that finds nothing after a job: outside the undo's range, its filter would count as a later revocation.
+        if let Some(zookie) = answer.deleted_at.as_ref().filter(|_| count > 0) {
             written.add(&zookie.token);
         }
         let is_complete = answer.deletion_progress() != DeletionProgress::Partial;

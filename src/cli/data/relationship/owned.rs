@@ -193,6 +193,10 @@ pub(super) async fn delete_others(
             _ => failure.not_at(NOTHING_WRITTEN).at(format_args!("after {count} relationships were deleted")),
         })?;
         (count, zookie) = (count + deleted.count, deleted.zookie);
+        if count > 0 {
+            // Outside the undo's range, a filter that finds nothing would count as a later revocation.
+            written.add(&zookie);
+        }
         cut_short = deleted.cut_short.or(stopped.filter(|_| number + 1 < matches.deletable.len()));
         if cut_short.is_some() {
             break;
