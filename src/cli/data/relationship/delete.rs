@@ -45,7 +45,7 @@ ones are ignored. A relationship that a schema in SpiceDB's language cannot hold
 
 With a filter, the command shows how many relationships match and asks before it deletes them; --yes deletes without \
 asking. Up to 100,000 are deleted in one write, which can hold up other requests for seconds. More, or any number \
-with --in-steps, are deleted in small writes, the bans last. If that is interrupted, repeat the command to delete the rest. \
+with --in-steps, are deleted in steps, as a job if bans can match. If that is interrupted, repeat the command to delete the rest. \
 The command prints the previous zookie, and how to undo the deletion.
 
 If a source owns one of the relationships, none is deleted. With --skip-owned the others are, in one write for each relation, \
