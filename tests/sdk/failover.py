@@ -11,7 +11,7 @@ from calls import ANN, KEY_HEADER, Store, next_updates
 from drivers import Failure, fn, raises
 from faults import self_signed
 from harness import free_ports, wait_for
-from relay import Call, Relay, answer_after, freeze, lose_request, lose_response, refusal, reset_when_idle
+from relay import Call, Fault, Relay, answer_after, freeze, lose_request, lose_response, pass_on, refusal, reset_when_idle
 
 CHECK = "CheckPermission"
 
@@ -311,7 +311,25 @@ def a_repeated_suspend_or_resume_changes_nothing(store: Store) -> None:
         assert "incident" in listed and "mistake" not in listed, listed
 
 
+def the_pages_of_a_list_stay_at_one_node_while_it_answers(store: Store) -> None:
+    lookup, ids = "LookupResources", [f"{number:04}" for number in range(1001)]
+    for part in ids[:600], ids[600:]:
+        store.client.write([fn.touch(f"note:{it}", "viewer", "user:ann") for it in part])
+    with Relay(store.cluster.clients[0]) as one, Relay(store.cluster.clients[0]) as other:
+
+        def calls_with(*faults: Fault) -> list[int]:
+            one.script(lookup, *faults)
+            other.script_like(one)
+            listed = store.connect(one.port, other.port).lookup_resources("note", "view", "user:ann", timeout=120)
+            assert sorted(listed.all()) == ids
+            return sorted(len(relay.sent(lookup, KEY_HEADER)) for relay in (one, other))
+
+        assert calls_with() == [0, 2]
+        assert calls_with(pass_on, lose_request) == [1, 2]
+
+
 SCENARIOS = [
+    the_pages_of_a_list_stay_at_one_node_while_it_answers,
     a_short_timeout_reaches_a_second_node,
     a_slow_call_has_its_whole_timeout,
     a_steadily_slow_node_gets_each_call_once,

@@ -10,7 +10,7 @@ from typing import Any, ClassVar, Literal, Self
 from urllib.parse import quote
 
 from ._api import Method, method
-from ._endpoints import Endpoints, File, TlsFiles
+from ._endpoints import Endpoint, Endpoints, File, TlsFiles
 from ._errors import InvalidRequest, QuorateError
 from ._references import Spelling, required
 from ._results import Change, Decision, Filter, WriteResult
@@ -113,9 +113,14 @@ class BaseClient:
         return {"at_least_as_fresh": {"token": token}} if token else self._default_consistency
 
     def _read(self, name: str, fields: Mapping[str, Any], timeout: float | None, metadata: Metadata = ()) -> Flow[Any]:
+        return (yield from self._read_at(None, name, fields, timeout, metadata)).response
+
+    def _read_at(
+        self, preferred: Endpoint | None, name: str, fields: Mapping[str, Any], timeout: float | None, metadata: Metadata
+    ) -> Flow[Attempt]:
         called = method(name)
         request, limit = called.request(**fields), seconds(timeout, self._timeout)
-        return (yield from call_hedged(self._nodes, called, request, [*self._metadata, *metadata], limit)).response
+        return call_hedged(self._nodes, called, request, [*self._metadata, *metadata], limit, preferred=preferred)
 
     def _awaiting(self, wait: bool | None) -> Metadata:
         """Only a node knows whether a write restricts anything, as a ban does. So by default, the node decides."""

@@ -199,9 +199,14 @@ def _pages[T](
     convert: Callable[[Any], T | None],
     metadata: Metadata = (),
 ) -> ItemFlow[T]:
-    """Each page is read whole before the application sees it. So an unread list holds no stream, and any node can continue it."""
+    """Each page is read whole before the application sees it. So an unread list holds no stream, and any node can continue it.
+
+    The node of the previous page is asked first: another node must repeat the work for the earlier pages.
+    """
+    endpoint = None
     while True:
-        page = yield from client._read(name, fields, timeout, metadata)
+        attempt = yield from client._read_at(endpoint, name, fields, timeout, metadata)
+        endpoint, page = attempt.endpoint, attempt.response
         for result in page:
             if (item := convert(result)) is not None:
                 yield Emit(item)

@@ -114,9 +114,13 @@ def call_hedged(
     timeout: float,
     edges: Endpoints | None = None,
     usual_timeout: float | None = None,
+    preferred: Endpoint | None = None,
 ) -> Flow[Attempt]:
-    """For a read, or a write with an idempotency key: the first attempt that succeeds. `edges` are asked before the nodes."""
-    return _HedgedCall(nodes, edges, method, request, metadata, timeout, usual_timeout).run()
+    """For a read, or a write with an idempotency key: the first attempt that succeeds. `edges` are asked before the nodes.
+
+    The first attempt goes to the node `preferred`, if that is healthy.
+    """
+    return _HedgedCall(nodes, edges, method, request, metadata, timeout, usual_timeout).run(preferred)
 
 
 def probe(nodes: Endpoints, timeout: float) -> Flow[Endpoint]:
@@ -168,11 +172,11 @@ class _HedgedCall:
         # When the next attempt starts, and whether it replaces one that has failed.
         self._next_at, self._is_retry = math.inf, False
 
-    def run(self) -> Flow[Attempt]:
+    def run(self, preferred: Endpoint | None) -> Flow[Attempt]:
         if not self._nodes.is_resolved() or self._edges and not self._edges.is_resolved():
             yield from await_addresses(self._nodes, self._edges, self._timeout)
         try:
-            if (attempt := (yield from self._start())) and self._has_succeeded(attempt):
+            if (attempt := (yield from self._start(preferred))) and self._has_succeeded(attempt):
                 return attempt
             while self._running or self._next_at < math.inf:
                 if attempt := (yield from _next_ended(self._running, self._next_at)):
@@ -186,11 +190,12 @@ class _HedgedCall:
             for attempt in self._running:
                 attempt.cancel()
 
-    def _start(self) -> Flow[Attempt | None]:
+    def _start(self, preferred: Endpoint | None = None) -> Flow[Attempt | None]:
         """Returns the attempt if it was direct, and so has ended."""
         start, busy = time.monotonic(), [attempt.endpoint for attempt in self._running]
         edge = self._edges.healthy() if self._edges else None
-        endpoint = edge or self._nodes.best(busy)
+        is_healthy = preferred is not None and preferred in preferred.host.healthy(busy)
+        endpoint = edge or (preferred if is_healthy else self._nodes.best(busy))
         if endpoint is None:
             self._failure = self._nodes.unresolved()
             self._retry_after(self._backoff.after(self._failure) or 0)

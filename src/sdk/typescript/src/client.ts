@@ -493,15 +493,21 @@ export class Client {
     }
   }
 
-  /** Reads each page whole, so that a list that nobody reads holds no stream, and any node can serve the next page. */
+  /**
+   * Reads each page whole, so that a list that nobody reads holds no stream, and any node can serve the next page.
+   * The node of the previous page is asked first: another node must repeat the work for the earlier pages.
+   */
   async *#pages<Input extends DescMessage, Output extends DescMessage>(
     method: Method<Input, Output>,
     request: MessageInitShape<Input>,
     call: Call,
   ): AsyncGenerator<MessageShape<Output>, void, undefined> {
     let optionalCursor: Cursor | undefined;
+    let preferred: Call['preferred'];
     for (;;) {
-      const { messages } = await this.#session.transport.send(method, { ...request, optionalCursor }, call);
+      const page = { ...request, optionalCursor };
+      const { messages, endpoint } = await this.#session.transport.send(method, page, { ...call, preferred });
+      preferred = endpoint;
       for (const message of messages) {
         if (call.signal?.aborted) throw AbortError.of(call.signal);
         yield message;

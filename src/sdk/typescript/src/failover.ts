@@ -33,6 +33,8 @@ export interface Call {
   timeoutMs: number;
   /** For a write that waits only if it revokes: its deadline without waiting, from which the first hedge follows. */
   usualTimeoutMs?: number | undefined;
+  /** Gets the first attempt, if it is healthy. */
+  preferred?: Endpoint | undefined;
   signal: AbortSignal | undefined;
 }
 
@@ -196,7 +198,7 @@ export class Failover<T> {
         // A frozen node is frozen at both its addresses, so a hedge goes to another host first.
         return preferred.length > 0 || host.endpoints.some(isBusy) ? preferred : usable(true);
       });
-      if (healthy.length > 0) return healthy[this.turn % healthy.length];
+      if (healthy.length > 0) return healthy.find((it) => it === this.call.preferred) ?? healthy[this.turn % healthy.length];
     }
     return others.sort((a, b) => Number(isBusy(a)) - Number(isBusy(b)) || (a.failedAt ?? 0) - (b.failedAt ?? 0))[0];
   }

@@ -25,6 +25,8 @@ export interface Response<Message> {
   /** One, unless the method returns a stream. */
   messages: Message[];
   headers: Metadata | undefined;
+  /** The server that has answered. */
+  endpoint: Endpoint;
 }
 
 const unchanged = (bytes: Buffer): Buffer => bytes;
@@ -139,7 +141,7 @@ function attempt<Output extends DescMessage>(
 }
 
 function start<Message>(
-  { connection: { client } }: Endpoint,
+  endpoint: Endpoint,
   path: string,
   isUnary: boolean,
   decode: (bytes: Buffer) => Message,
@@ -147,9 +149,10 @@ function start<Message>(
   call: Call,
   timeoutMs: number,
 ): Pending<Response<Message>> {
+  const { client } = endpoint.connection;
   let started: { cancel(): void } | undefined;
   const result = new Promise<Response<Message>>((resolve, reject) => {
-    const response: Response<Message> = { messages: [], headers: undefined };
+    const response: Response<Message> = { messages: [], headers: undefined, endpoint };
     const options = { deadline: Date.now() + timeoutMs };
     // OpenTelemetry's instrumentation writes into the metadata, which calls share.
     const metadata = call.metadata.clone();
