@@ -8,12 +8,11 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, RootCertStore};
 use webpki::{EndEntityCert, Error, KeyUsage};
 
+use crate::certificate_fields::CertificateFields;
 use crate::crypto_provider;
 
 /// The earliest warning before a certificate's expiry: whoever renews certificates has a working day in between.
 const MAX_EXPIRY_WARNING: Duration = Duration::from_secs(7 * 24 * 3600);
-/// A time after the expiry of any certificate: its year has four digits (RFC 5280, section 4.1.2.5).
-const DISTANT_FUTURE: Duration = Duration::from_secs(9_000 * 366 * 24 * 3600);
 
 const MARKED_AS_CA: &str = "the certificate is marked as a CA, as self-signed ones are by default; create it with \
     `openssl req -x509 -addext basicConstraints=critical,CA:FALSE …`, or with deploy/make-certificates";
@@ -67,16 +66,9 @@ impl Validity {
         self.not_after.saturating_sub(now) <= (lifetime / 5).min(MAX_EXPIRY_WARNING)
     }
 
-    /// `None` for a certificate that is unusable for TLS.
+    /// `None` for a malformed certificate.
     pub(crate) fn of(certificate: &CertificateDer<'static>) -> Option<Self> {
-        // Outside of the period, the verifier reports that before any other problem.
-        let at = |time| verify(std::slice::from_ref(certificate), None, KeyUsage::client_auth(), time);
-        let Err(Error::CertExpired { not_after, .. }) = at(DISTANT_FUTURE) else { return None };
-        let not_before = match at(Duration::ZERO) {
-            Err(Error::CertNotValidYet { not_before, .. }) => not_before.as_secs(),
-            _ => 0,
-        };
-        Some(Self { not_before: Duration::from_secs(not_before), not_after: Duration::from_secs(not_after.as_secs()) })
+        CertificateFields::parse(certificate).ok().map(|fields| fields.validity)
     }
 }
 
@@ -85,7 +77,7 @@ pub(crate) fn handshake_time() -> Duration {
     Duration::from_secs(UnixTime::now().as_secs())
 }
 
-/// The validity of the certificate that expires first. Certificates that are unusable for TLS are ignored.
+/// The validity of the certificate that expires first. Malformed certificates are ignored.
 pub fn first_expiry(certificates: &[CertificateDer<'static>]) -> Option<Validity> {
     certificates.iter().filter_map(Validity::of).min_by_key(|validity| validity.not_after)
 }

@@ -10,6 +10,7 @@ pub mod process_memory;
 
 mod certificate;
 mod certificate_check;
+mod certificate_fields;
 mod client_tls;
 mod connection;
 mod connection_limits;
@@ -34,6 +35,7 @@ mod wall_clock;
 
 pub use certificate::{Certificate, LoadedCertificate, Pem, TlsFiles};
 pub use certificate_check::{CertificateProblem, Role, Validity, first_expiry};
+pub use certificate_fields::signature_digest;
 pub use client_tls::{
     ClientTls, ClientTlsError, client_config, fingerprint, libpq_client_config, pinned_client_config,
     unverified_client_config,

@@ -1,4 +1,4 @@
-//! Public keys, from a JSON Web Key Set or from PEM, with as much of a DER parser as PEM needs.
+//! Public keys, from a JSON Web Key Set or from PEM.
 
 use std::fmt;
 use std::path::Path;
@@ -9,6 +9,9 @@ use quorate_core::text_encoding;
 use rustls::pki_types::SubjectPublicKeyInfoDer;
 use rustls::pki_types::pem::PemObject as _;
 use serde_json::Value;
+use spki::der::asn1::AnyRef;
+use spki::der::{self, Decode as _, Reader as _};
+use spki::{ObjectIdentifier, SubjectPublicKeyInfoRef};
 
 use crate::LOG_TARGET;
 
@@ -194,63 +197,33 @@ fn key_from_jwk(key: &Value) -> Option<Key> {
     Some(Key { id: text("kid").map(str::to_owned), algorithm: text("alg").map(str::to_owned), material })
 }
 
-fn key_from_der(mut der: &[u8]) -> Option<Key> {
-    const RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x01];
-    const EC: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01];
-    const P256: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07];
-    const P384: &[u8] = &[0x2b, 0x81, 0x04, 0x00, 0x22];
-    const ED25519: &[u8] = &[0x2b, 0x65, 0x70];
-    let mut info = read_element(&mut der, SEQUENCE)?;
-    let mut algorithm = read_element(&mut info, SEQUENCE)?;
-    // The first byte of a bit string is the number of unused bits in the last byte.
-    let (0, key) = read_element(&mut info, BITS)?.split_first().map(|(unused, key)| (*unused, key))? else {
-        return None;
-    };
-    let name = read_element(&mut algorithm, OBJECT_ID)?;
-    let material = if name == RSA {
-        let mut numbers = key;
-        let mut numbers = read_element(&mut numbers, SEQUENCE)?;
-        Material::Rsa {
-            n: number(read_element(&mut numbers, INTEGER)?),
-            e: number(read_element(&mut numbers, INTEGER)?),
-        }
-    } else if name == ED25519 {
-        Material::Ed25519(key.to_vec())
-    } else if name == EC {
-        match read_element(&mut algorithm, OBJECT_ID)? {
-            curve if curve == P256 => Material::P256(key.to_vec()),
-            curve if curve == P384 => Material::P384(key.to_vec()),
-            _ => return None,
-        }
-    } else {
-        return None;
+fn key_from_der(bytes: &[u8]) -> Option<Key> {
+    const RSA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.1.1");
+    const EC: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.2.1");
+    const P256: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.3.1.7");
+    const P384: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.132.0.34");
+    const ED25519: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.101.112");
+    let info = SubjectPublicKeyInfoRef::from_der(bytes).ok()?;
+    let key = info.subject_public_key.as_bytes()?;
+    let material = match info.algorithm.oids().ok()? {
+        (RSA, _) => rsa_from_der(key).ok()?,
+        (EC, Some(P256)) => Material::P256(key.to_vec()),
+        (EC, Some(P384)) => Material::P384(key.to_vec()),
+        (ED25519, _) => Material::Ed25519(key.to_vec()),
+        _ => return None,
     };
     Some(Key { id: None, algorithm: None, material })
 }
 
-// A minimal DER parser for public keys.
-
-/// Takes the next value of type `tag` from `bytes`.
-pub(crate) fn read_element<'b>(bytes: &mut &'b [u8], tag: u8) -> Option<&'b [u8]> {
-    let [found, length, rest @ ..] = *bytes else { return None };
-    let (length, rest) = match length {
-        0..=0x7f => (usize::from(*length), rest),
-        // The length takes one or two bytes; longer keys do not exist.
-        0x81 => (usize::from(*rest.first()?), &rest[1..]),
-        0x82 => (usize::from(*rest.first()?) << 8 | usize::from(*rest.get(1)?), &rest[2..]),
-        _ => return None,
-    };
-    let (value, rest) = rest.split_at_checked(length)?;
-    *bytes = rest;
-    (*found == tag).then_some(value)
+/// Reads an `RSAPublicKey` (RFC 8017, appendix A.1.1).
+fn rsa_from_der(bytes: &[u8]) -> der::Result<Material> {
+    AnyRef::from_der(bytes)?.sequence(|fields| {
+        let (n, e): (AnyRef<'_>, AnyRef<'_>) = (fields.decode()?, fields.decode()?);
+        Ok(Material::Rsa { n: number(n.value()), e: number(e.value()) })
+    })
 }
 
-pub(crate) const SEQUENCE: u8 = 0x30;
-pub(crate) const OBJECT_ID: u8 = 0x06;
-pub(crate) const BITS: u8 = 0x03;
-pub(crate) const INTEGER: u8 = 0x02;
-
 /// The bytes of a positive number, without leading zeros.
-pub(crate) fn number(bytes: &[u8]) -> Vec<u8> {
+fn number(bytes: &[u8]) -> Vec<u8> {
     bytes.iter().copied().skip_while(|byte| *byte == 0).collect()
 }

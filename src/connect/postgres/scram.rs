@@ -24,20 +24,7 @@ pub(super) struct Scram {
 
 /// The channel binding `tls-server-end-point` (RFC 5929): a certificate's hash, by the function that its signature uses.
 pub(super) fn certificate_hash(certificate: &[u8]) -> Option<Vec<u8>> {
-    // The encoded identifiers of RSA, ECDSA and the parameter of RSA-PSS, each with its last byte for SHA-256. The signature's
-    // algorithm is the first identifier in a certificate.
-    const FAMILIES: [(&[u8], u8); 3] = [
-        (b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01", 11),
-        (b"\x06\x08\x2a\x86\x48\xce\x3d\x04\x03", 2),
-        (b"\x06\x09\x60\x86\x48\x01\x65\x03\x04\x02", 1),
-    ];
-    let function = (0..certificate.len()).find_map(|at| {
-        let index = FAMILIES
-            .iter()
-            .find_map(|(id, first)| certificate[at..].strip_prefix(*id)?.first()?.checked_sub(*first))?;
-        [&digest::SHA256, &digest::SHA384, &digest::SHA512].get(usize::from(index)).copied()
-    })?;
-    Some(digest::digest(function, certificate).as_ref().to_vec())
+    Some(digest::digest(quorate_io::signature_digest(certificate)?, certificate).as_ref().to_vec())
 }
 
 /// Verifies the server's proof: a signature of the exchange, which needs the password, too.
