@@ -134,9 +134,10 @@ impl SuspensionService {
             }
             let (subjects, terms) = (in_all_forms(all_stores, subjects.clone())?, terms.clone());
             let scope = scope_of(call, all_stores);
-            let wanted =
-                move |it: &Suspension| it.scope == scope && it.terms.outlasts(&terms) && subjects.contains(&it.subject);
-            let sort = move |history: &Arc<SuspensionHistory>, store| sorted_list::sort(history, store, wanted);
+            let sort = move |history: &Arc<SuspensionHistory>, _: Option<StoreId>| {
+                let in_force: Vec<_> = subjects.iter().flat_map(|subject| history.in_force(scope, subject)).collect();
+                sorted_list::sorted(in_force.iter().filter(|it| it.terms.outlasts(&terms)))
+            };
             self.suspensions(call, all_stores, Requirement::FullyConsistent, sort, None).await
         })
     }
@@ -151,7 +152,10 @@ impl SuspensionService {
     ) -> BoxFuture<'_, Result<Vec<ListedSuspension>, Error>> {
         let scope = scope_of(call, all_stores);
         let sort = move |history: &Arc<SuspensionHistory>, _: Option<StoreId>| {
-            sorted_list::sorted(history.of_scope(scope).filter(|it| it.to == Some(at) && it.terms.outlasts(&terms)))
+            let ended = history.ended_after(Revision::new(at.index().saturating_sub(1)));
+            sorted_list::sorted(
+                ended.iter().filter(|it| it.scope == scope && it.to == Some(at) && it.terms.outlasts(&terms)),
+            )
         };
         Box::pin(self.suspensions(call, all_stores, Requirement::AtLeastAsFresh(at), sort, None))
     }
@@ -264,7 +268,7 @@ impl SuspensionService {
             let (WriteReceipt { zookie, replayed }, ended) =
                 self.change_suspensions(call, all_stores, subjects.clone(), change, request).await?;
             let sort = move |history: &Arc<SuspensionHistory>, store| {
-                sorted_list::sort(history, store, |suspension| subjects.contains(&suspension.subject))
+                sorted_list::sorted(sorted_list::of_subjects(history, store, &subjects).iter())
             };
             let remaining =
                 self.suspensions(call, all_stores, Requirement::AtLeastAsFresh(zookie.revision), sort, None).await;

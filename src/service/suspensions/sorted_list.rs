@@ -1,24 +1,38 @@
 //! Sorts the suspensions in force, which the history keeps in hash maps. A list of several pages is sorted once, and used until
 //! the suspensions change.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use quorate_core::model::{StoreId, Suspension, SuspensionHistory, SuspensionScope, limits};
+use quorate_core::model::{ObjectRef, StoreId, Suspension, SuspensionHistory, SuspensionScope, limits};
 
 /// Sorted by subject, and then by the entry that set the terms.
 pub(super) type SortedList = Arc<[Arc<Suspension>]>;
 
-/// The `wanted` suspensions in force in `store`, or in any store.
-pub(super) fn sort(
+/// The scopes whose suspensions hold in `store`, or in any store.
+fn scopes(history: &SuspensionHistory, store: Option<StoreId>) -> Vec<SuspensionScope> {
+    store.map_or_else(|| history.scopes().collect(), |store| SuspensionScope::covering(store).into())
+}
+
+/// The suspensions of `subjects` in force in `store`, or in any store.
+pub(super) fn of_subjects(
     history: &SuspensionHistory,
     store: Option<StoreId>,
-    wanted: impl Fn(&Suspension) -> bool,
-) -> SortedList {
-    let scopes: Vec<SuspensionScope> =
-        store.map_or_else(|| history.scopes().collect(), |store| SuspensionScope::covering(store).into());
-    let all = scopes.into_iter().flat_map(|scope| history.of_scope(scope));
-    sorted(all.filter(|it| it.to.is_none() && wanted(it)))
+    subjects: &BTreeSet<ObjectRef>,
+) -> Vec<Arc<Suspension>> {
+    let mut found = Vec::new();
+    for scope in scopes(history, store) {
+        // Thousands of stores may have one suspension each. So the shorter list is visited.
+        if history.of_scope(scope).nth(subjects.len()).is_some() {
+            found.extend(subjects.iter().flat_map(|subject| history.in_force(scope, subject)));
+        } else {
+            found.extend(
+                history.of_scope(scope).filter(|it| it.to.is_none() && subjects.contains(&it.subject)).cloned(),
+            );
+        }
+    }
+    found
 }
 
 pub(super) fn sorted<'a>(suspensions: impl Iterator<Item = &'a Arc<Suspension>>) -> SortedList {
@@ -45,7 +59,8 @@ impl PagedList {
         if let Some(kept) = self.0.lock().as_ref().filter(|kept| kept.history.ptr_eq(&address) && kept.store == store) {
             return Arc::clone(&kept.sorted);
         }
-        let sorted = sort(history, store, |_| true);
+        let all = scopes(history, store).into_iter().flat_map(|scope| history.of_scope(scope));
+        let sorted = sorted(all.filter(|it| it.to.is_none()));
         if sorted.len() > limits::SUSPENDED_PER_CALL {
             *self.0.lock() = Some(KeptList { history: address, store, sorted: Arc::clone(&sorted) });
         }
@@ -55,7 +70,7 @@ impl PagedList {
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::model::{ObjectRef, Revision, SuspensionStart, SuspensionTerms, TimestampMs};
+    use quorate_core::model::{Revision, SuspensionStart, SuspensionTerms, TimestampMs};
 
     use super::*;
 
@@ -69,6 +84,21 @@ mod tests {
             from,
             to: None,
         }
+    }
+
+    #[test]
+    fn the_suspensions_of_subjects_are_found_among_few_and_among_many() {
+        let mut history = SuspensionHistory::default();
+        (1..50).for_each(|number| history.insert(suspension(number)));
+        let other_store = StoreId::new(2);
+        for scope in [SuspensionScope::Store(StoreId::DEFAULT), SuspensionScope::Store(other_store)] {
+            history.insert(Suspension { scope, to: Some(Revision::new(2)), ..suspension(0) });
+        }
+        history.insert(Suspension { scope: SuspensionScope::Store(other_store), ..suspension(7) });
+        let subjects = [0, 7, 99].map(|number| suspension(number).subject).into();
+        let found = [Some(StoreId::DEFAULT), Some(other_store), None].map(|it| of_subjects(&history, it, &subjects));
+        assert_eq!(found.each_ref().map(Vec::len), [1, 1, 2]);
+        assert!(found.iter().flatten().all(|it| it.subject == suspension(7).subject));
     }
 
     #[test]
