@@ -132,9 +132,10 @@ fn are_apart(
     let formulas = operands.iter().map(|operand| formula(prover, query, operand, meter));
     let formulas = formulas.collect::<Result<Vec<_>, _>>()?;
     let cone = prover.system.cone(&prover.translation.vocabulary, formulas.iter().copied(), meter)?;
-    let objects = prover.translation.subjects.kinds.iter().filter(|kind| kind.tier == Tier::Objects);
+    let mentions = Mentions::of(cone.atoms());
+    let objects = prover.translation.subjects.candidates(Tier::Objects, &mentions);
     let mut without_subject = formulas.clone();
-    for kind in Mentions::of(cone.atoms()).representatives(objects) {
+    for kind in mentions.representatives(objects.into_iter()) {
         let possible = cone.possible(&Askers::Kind(kind.clone()), meter)?;
         if formulas.iter().all(|it| possible[cone.index(*it)]) {
             return Ok(false);

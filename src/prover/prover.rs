@@ -288,12 +288,12 @@ impl<'p> Reasoner<'p> {
     /// class.
     fn doubts(&mut self, tier: Tier, limit: usize, meter: &mut Meter<'_>) -> Result<Vec<&'p SubjectKind>, Exhausted> {
         let Query { premise, conclusion, .. } = self.query;
-        let kinds = &self.translation.subjects.kinds;
-        let kinds = &kinds[kinds.partition_point(|it| it.tier < tier)..kinds.partition_point(|it| it.tier <= tier)];
+        let translation = self.translation;
+        let kinds = translation.subjects.candidates(tier, &self.mentions);
         meter.spend(1 + kinds.len() / 4)?;
         let is_shared = |kind: &SubjectKind| kind.is_known[conclusion.side];
         let is_evident = self.query.is_evident() || self.is_included(&Askers::Tier(tier), meter);
-        let asking = kinds.iter().filter(|kind| kind.is_known[premise.side] && !(is_evident && is_shared(kind)));
+        let asking = kinds.into_iter().filter(|kind| kind.is_known[premise.side] && !(is_evident && is_shared(kind)));
         let mut classes = self.mentions.representatives(asking);
         if tier == Tier::Objects {
             classes.retain(|kind| !self.is_included(&Askers::Kind((*kind).clone()), meter));

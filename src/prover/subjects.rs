@@ -6,9 +6,9 @@
 //! `document`, the second is `group#member`, and the third is `document#viewer`, which a check can name but no relation
 //! stores.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use foldhash::HashSet;
+use foldhash::{HashMap, HashSet};
 use quorate_core::model::{RelationName, TypeName};
 use quorate_core::mutant::Mutant;
 use quorate_core::schema::{AllowedSubject, Member, Schema};
@@ -67,6 +67,10 @@ pub(crate) struct Subjects {
     /// Queries cover the tiers up to this one, and ignore subjects of later tiers.
     pub(crate) last_tier: Tier,
     accepted: BTreeSet<(TypeName, RelationName)>,
+    /// The positions in `kinds` for each type.
+    by_type: HashMap<TypeName, Vec<usize>>,
+    /// The positions in `kinds` for each tier and each value of [`SubjectKind::is_known`].
+    by_schemas: BTreeMap<(Tier, [bool; 2]), Vec<usize>>,
 }
 
 impl Subjects {
@@ -80,7 +84,8 @@ impl Subjects {
                 AllowedSubject::Direct(_) | AllowedSubject::Wildcard(_) => None,
             })
             .collect();
-        let mut subjects = Self { kinds: Vec::new(), last_tier, accepted };
+        let (kinds, by_type, by_schemas) = Default::default();
+        let mut subjects = Self { kinds, last_tier, accepted, by_type, by_schemas };
         let mut seen = HashSet::default();
         for schema in schemas {
             for (object_type, definition) in &schema.definitions {
@@ -117,7 +122,26 @@ impl Subjects {
         if Mutant::UnknownSubjectsAreKnown.is_on() {
             subjects.kinds.iter_mut().for_each(|kind| kind.is_known = [true; 2]);
         }
+        for (position, kind) in subjects.kinds.iter().enumerate() {
+            subjects.by_type.entry(kind.object_type.clone()).or_default().push(position);
+            subjects.by_schemas.entry((kind.tier, kind.is_known)).or_default().push(position);
+        }
         subjects
+    }
+
+    /// Kinds of `tier`, in their order, among which is the first of each [class](Mentions::representatives). Their number
+    /// depends on `mentions`, and not on the size of the schemas.
+    pub(crate) fn candidates(&self, tier: Tier, mentions: &Mentions<'_>) -> Vec<&SubjectKind> {
+        let named: HashSet<&TypeName> =
+            mentions.kinds.iter().map(|(object_type, _)| *object_type).chain(mentions.types.iter().copied()).collect();
+        let mut positions: Vec<usize> =
+            named.iter().filter_map(|name| self.by_type.get(*name)).flatten().copied().collect();
+        positions.retain(|at| self.kinds[*at].tier == tier);
+        for (_, alike) in self.by_schemas.range((tier, [false; 2])..=(tier, [true; 2])) {
+            positions.extend(alike.iter().copied().find(|at| !named.contains(&self.kinds[*at].object_type)));
+        }
+        positions.sort_unstable();
+        positions.into_iter().map(|at| &self.kinds[at]).collect()
     }
 
     pub(crate) fn tier_of(&self, object_type: &TypeName, name: &RelationName) -> Tier {

@@ -207,6 +207,27 @@ fn tangled_model(types: usize) -> String {
 }
 
 #[test]
+fn the_steps_of_a_comparison_grow_in_proportion_to_the_changed_types() {
+    let steps = |count: usize| {
+        let [old, new] = ["viewer", "viewer or editor"].map(|view| {
+            let mut text = "model\n  schema 1.1\ntype user\n".to_owned();
+            for number in 0..count {
+                let relations = "    define viewer: [user]\n    define editor: [user]";
+                writeln!(text, "type t{number}\n  relations\n{relations}\n    define view: {view}").expect("a string");
+            }
+            Arc::new(openfga::parse(&text).expect("a valid model"))
+        });
+        let found = compare(&old, &new, &Budget::default());
+        let widened = found.members.iter().filter(|it| matches!(it.gains, ProofResult::Example(_)));
+        assert_eq!(widened.count(), count);
+        assert!(found.members.iter().all(|it| it.losses.is_proved()));
+        found.steps
+    };
+    let (few, many) = (steps(100), steps(1_000));
+    assert!(many <= few * 101 / 10, "{few} steps for 100 types, {many} for 1,000");
+}
+
+#[test]
 fn types_that_inherit_from_each_other_are_compared_within_five_seconds() {
     let text = tangled_model(75);
     let read = |text: &str| Arc::new(openfga::parse(text).expect("a valid model"));
