@@ -3,7 +3,8 @@
 //!
 //! Read in this order: `lease` (which connector may send rows), `ingest` (incoming rows), `row_validation` and `marks`
 //! (which relationships the schema lets a row give), `reconcile` (rows that the source no longer has), `retry` (rows
-//! that wait or failed), `wait` (checks that must see a commit), `silence` (a bound on the delay), `jobs` (changes that take
+//! that wait or failed), `tombstones` (deleted rows),
+//! `wait` (checks that must see a commit), `silence` (a bound on the delay), `jobs` (changes that take
 //! several entries), `rows` and this file
 //! (listing stored rows and sources).
 
@@ -20,6 +21,7 @@ mod rows;
 mod silence;
 #[cfg(test)]
 mod tests;
+mod tombstones;
 mod wait;
 
 use std::sync::Arc;
@@ -47,6 +49,7 @@ pub use rows::{ReadRows, RowPage};
 pub use wait::WaitForSource;
 
 use self::row_log::EntryRows;
+use self::tombstones::Cleanups;
 use crate::backend::{Backend, proposal_result};
 use crate::{Call, JobService, JobStatus};
 
@@ -97,11 +100,12 @@ fn unexpected(source: &SourceName, refusal: &SourceRefusal) -> Error {
 pub struct SourceService {
     jobs: JobService,
     backend: Arc<Backend>,
+    cleanups: Arc<Cleanups>,
 }
 
 impl SourceService {
     pub(crate) fn new(backend: &Arc<Backend>) -> Self {
-        Self { jobs: JobService::new(backend), backend: Arc::clone(backend) }
+        Self { jobs: JobService::new(backend), backend: Arc::clone(backend), cleanups: Arc::default() }
     }
 
     /// Finds a source in a state that satisfies `requirement`.

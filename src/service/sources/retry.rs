@@ -1,13 +1,12 @@
 //! Maintains the stored rows of a source (a database, topic or file that a connector reads): retries rows that wait
-//! for a schema that accepts them, hands failed rows back to the connector to resend, and forgets deleted rows that
-//! the source no longer repeats.
+//! for a schema that accepts them, and hands failed rows back to the connector to resend.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use quorate_consistency::Requirement;
-use quorate_core::model::{Error, Revision, RowName, SourceName, TimestampMs, limits};
+use quorate_core::model::{Error, Revision, RowName, SourceName, limits};
 use quorate_runtime::clock::monotonic;
 use quorate_state_machine::{SourceChange, SourceRefusal};
 
@@ -17,8 +16,6 @@ use crate::Call;
 
 /// How long a connector's call applies waiting rows.
 const TURN: Duration = Duration::from_secs(1);
-/// Deleted rows that one entry forgets.
-const FORGOTTEN: usize = 2_000;
 
 /// The result of trying rows again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -178,35 +175,5 @@ impl SourceService {
             Ok(tried)
         };
         self.backend.pool.run(call.deadline, look).await
-    }
-
-    /// Forgets the versions of deleted rows, if the source repeats nothing older.
-    pub(super) async fn forget_deleted(&self, call: Call, source: &SourceName) -> Result<(), Error> {
-        let views = Arc::clone(self.backend.views()?);
-        let name = source.clone();
-        let find = move || {
-            let Some(state) = quorate_state_machine::find_source(views.key_values(), call.store, &name)? else {
-                return Ok(Vec::new());
-            };
-            let source_rows = quorate_state_machine::SourceRows {
-                key_values: views.key_values(),
-                store: call.store,
-                number: state.number,
-            };
-            // The oldest deletions come first: if one may be repeated, later ones may be, too.
-            for name in quorate_state_machine::tombstones(source_rows, TimestampMs(u64::MAX), 1)? {
-                let row = quorate_state_machine::find_row(views.key_values(), call.store, state.number, &name)?;
-                if row.is_some_and(|row| !state.is_settled(&row)) {
-                    return Ok(Vec::new());
-                }
-            }
-            Ok(quorate_state_machine::tombstones(source_rows, TimestampMs(u64::MAX), FORGOTTEN)?)
-        };
-        let rows = self.backend.pool.run(call.deadline, find).await?;
-        if !rows.is_empty() {
-            let (outcome, _) = self.change_source(call, source, SourceChange::Forget { rows }).await?;
-            outcome.map_err(|refusal| unexpected(source, &refusal))?;
-        }
-        Ok(())
     }
 }

@@ -416,3 +416,38 @@ async fn a_page_of_unapplied_rows_reads_only_its_own_rows() {
         assert_eq!(found, expected);
     }
 }
+
+#[tokio::test]
+async fn the_tombstones_of_a_large_deletion_are_removed_after_the_call_that_settles_them() {
+    const COUNT: u64 = 2_100;
+    let (_node, services) = TestNode::start();
+    services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+    let epoch = begun(&services).await;
+    let gone = |name: u64, version| RowChange { state: RowUpdate::Gone, ..row(&name.to_string(), version, &[]) };
+    let left = async || {
+        let state = services.sources.find_source(call(), Requirement::FullyConsistent, &source()).await;
+        state.expect("registered").counts.gone
+    };
+    let deletion = (0..COUNT).map(|name| gone(name, 1)).collect();
+    services.sources.ingest(call(), rows(epoch, b"0", b"1", deletion)).await.expect("valid");
+    // The name of this row comes last, as its time does. The source may still repeat its deletion.
+    let settling = Ingest { settled_below: 2, ..rows(epoch, b"1", b"2", vec![gone(9_999, 2)]) };
+    services.sources.ingest(call(), settling).await.expect("valid");
+    let removal = async {
+        while left().await > 1 {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), removal).await.expect("the removal needs no further call");
+    assert_eq!(left().await, 1);
+
+    while services.sources.has_cleanup_task(call(), &source()) {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    services
+        .sources
+        .ingest(call(), Ingest { settled_below: 3, ..rows(epoch, b"2", b"3", vec![]) })
+        .await
+        .expect("valid");
+    assert_eq!(left().await, 0, "a call removes a few tombstones itself");
+}

@@ -133,16 +133,16 @@ pub(super) fn visit_unapplied(
     visit(source_rows, UNAPPLIED, after, &mut |rest, _| Ok(then(to_row(rest)?)))
 }
 
-/// Returns at most `max_count` rows of a source that were deleted before `until`, the oldest deletions first.
-pub(super) fn deleted_before(
+/// Returns at most `max_count` rows of a source that were deleted at `since` or later, the oldest deletions first.
+pub(super) fn deleted_since(
     SourceRows { key_values, store, number }: SourceRows<'_>,
-    until: TimestampMs,
+    since: TimestampMs,
     max_count: usize,
 ) -> Result<Vec<RowName>, StoreError> {
-    let from = beginning(DELETED, number);
+    let from = [beginning(DELETED, number).as_slice(), &since.0.to_be_bytes()].concat();
     let mut found = Vec::new();
     let mut wrong = false;
-    let until = [from.as_slice(), &until.0.to_be_bytes()].concat();
+    let until = beginning(DELETED, number + 1);
     key_values.kept(store, &from, &until, &mut |key, _| {
         let row = key.get(17..).and_then(|rest| RowName::kept(std::str::from_utf8(rest).ok()?));
         wrong = row.is_none();

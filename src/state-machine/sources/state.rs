@@ -236,13 +236,13 @@ pub fn sources(key_values: &dyn KeyValues, store: StoreId) -> Result<Vec<(Source
     found.into_iter().map(read).collect()
 }
 
-/// Returns at most `max_count` rows that were deleted before `until`, the oldest deletions first.
+/// Returns at most `max_count` rows that were deleted at `since` or later, the oldest deletions first.
 pub fn tombstones(
     source_rows: keys::SourceRows<'_>,
-    until: TimestampMs,
+    since: TimestampMs,
     max_count: usize,
 ) -> Result<Vec<RowName>, StoreError> {
-    keys::deleted_before(source_rows, until, max_count)
+    keys::deleted_since(source_rows, since, max_count)
 }
 
 // The status of a source, for operators.
