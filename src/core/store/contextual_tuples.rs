@@ -3,15 +3,18 @@
 //!
 //! Rows come in the order of the view below, so reading in pages finds the same as reading all at once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, btree_map};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use super::{ReadView, ScanOrder, StorageTier, StoreError, SubjectRow, TupleReader, TupleRow, ViewMetadata};
 use crate::model::{ObjectRef, Qualifiers, RelationName, Revision, SubjectRef, Tuple, TupleFilter, TupleKey, TypeName};
 
-/// The additional relationships. Searched at each step, so there must be few.
+/// The additional relationships. Each scan by a filter visits all of them.
 type ContextualTuples = Arc<BTreeMap<TupleKey, Qualifiers>>;
+
+/// Up to this many additional relationships, visiting all costs less than a search.
+const FEW_TUPLES: usize = 32;
 
 /// A view with additional relationships.
 pub struct Overlay {
@@ -65,6 +68,23 @@ impl<'a> OverlayReader<'a> {
         Self { base, revision, added: by_key(added) }
     }
 
+    /// A range of the added relationships that has all of `resource#relation`.
+    fn added_around(
+        &self,
+        resource: &ObjectRef,
+        relation: &RelationName,
+    ) -> btree_map::Range<'_, TupleKey, Qualifiers> {
+        if self.added.len() <= FEW_TUPLES {
+            return self.added.range::<TupleKey, _>(..);
+        }
+        let subject = SubjectRef::direct(resource.clone());
+        let any = TupleKey { resource: resource.clone(), relation: relation.clone(), subject };
+        let is_own = |key: &&TupleKey| key.relation == *relation && key.resource == *resource;
+        let first = self.added.range::<TupleKey, _>(..&any).rev().map(|(key, _)| key).take_while(is_own).last();
+        let last = self.added.range::<TupleKey, _>(&any..).map(|(key, _)| key).take_while(is_own).last();
+        self.added.range::<TupleKey, _>(first.unwrap_or(&any)..=last.unwrap_or(&any))
+    }
+
     /// The subjects of `resource#relation`, perhaps of one type only.
     fn merge_subjects(
         &self,
@@ -78,8 +98,11 @@ impl<'a> OverlayReader<'a> {
                 && key.resource == *resource
                 && subject_type.is_none_or(|wanted| *wanted == key.subject.object.object_type)
         };
-        let own: Vec<(&SubjectRef, &Qualifiers)> =
-            self.added.iter().filter(|(key, _)| is_own(key)).map(|(key, it)| (&key.subject, it)).collect();
+        let own: Vec<(&SubjectRef, &Qualifiers)> = self
+            .added_around(resource, relation)
+            .filter(|(key, _)| is_own(key))
+            .map(|(key, it)| (&key.subject, it))
+            .collect();
         let stored = |visit: &mut dyn FnMut(SubjectRow<'_>) -> ControlFlow<()>| match subject_type {
             None => self.base.subjects(resource, relation, visit),
             Some(subject_type) => self.base.subjects_of_type(resource, relation, subject_type, visit),

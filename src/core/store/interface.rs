@@ -212,6 +212,20 @@ pub trait ViewMetadata: Send + Sync {
     /// longer needs may be unknown, unless the caller has a view that shows it.
     fn last_change(&self, key: &TupleKey, at: Revision) -> Result<Option<TupleVersion>, StoreError>;
 
+    /// The changes of `key` up to `through`, newest first, down to the one that the state `since` shows. They are known as for
+    /// [`ViewMetadata::last_change`].
+    fn versions(&self, key: &TupleKey, since: Revision, through: Revision) -> Result<Vec<TupleVersion>, StoreError> {
+        let mut versions = Vec::new();
+        let mut next = Some(through);
+        while let Some(at) = next
+            && let Some(version) = self.last_change(key, at)?
+        {
+            next = (version.0 > since).then(|| Revision::new(version.0.index() - 1));
+            versions.push(version);
+        }
+        Ok(versions)
+    }
+
     /// The revisions above `after` that wrote or deleted a tuple of `resource#relation`. As for
     /// [`ViewMetadata::last_change`], `after` must be readable, or shown by a view of the caller.
     fn relation_changes(
@@ -388,6 +402,20 @@ pub trait StateStore: StoreCatalog + KeyValues + 'static {
         through: Revision,
         visit: &mut dyn FnMut(Revision, ChangeRecord) -> ControlFlow<()>,
     ) -> Result<(), StoreError>;
+
+    /// Like [`StateStore::changes`], for the `wanted` revisions. The other records need not be decoded.
+    fn changes_at(
+        &self,
+        store: StoreId,
+        after: Revision,
+        through: Revision,
+        wanted: &dyn Fn(Revision) -> bool,
+        visit: &mut dyn FnMut(Revision, ChangeRecord) -> ControlFlow<()>,
+    ) -> Result<(), StoreError> {
+        self.changes(store, after, through, &mut |at, record| {
+            if wanted(at) { visit(at, record) } else { ControlFlow::Continue(()) }
+        })
+    }
 
     /// What is known of the changes of `store` at or below [`StateStore::oldest`].
     fn expired_changes(&self, store: StoreId) -> Result<ExpiredChanges, StoreError>;

@@ -298,6 +298,11 @@ impl<'a> Effects<'a> {
         Ok(redefined)
     }
 
+    /// Whether any version has the relation of `key` as an attribute.
+    pub(super) fn is_attribute(&self, TupleKey { resource, relation, .. }: &TupleKey) -> bool {
+        self.versions.iter().any(|it| it.schema.attribute(resource.object_type.as_str(), relation.as_str()).is_some())
+    }
+
     /// Whether the deletion of a tuple can give access at all.
     pub(super) fn may_give_by_deletion(&self, key: &TupleKey) -> Result<bool, StoreError> {
         self.use_of(&member_of(key)).map(|it| it.restricts || it.is_attribute)

@@ -19,6 +19,7 @@ mod states;
 mod tests;
 mod trail;
 mod undo;
+mod undo_changes;
 mod undo_cursor;
 mod undo_plan;
 mod undo_request;
@@ -31,15 +32,17 @@ pub use log::{LoggedTuple, ReadLog, TupleLog};
 pub use trail::TrailPage;
 pub use undo_request::{Undo, UndoAnswer, UndoResult, Undone};
 
+use self::undo_changes::UnfinishedWrite;
 use crate::backend::Backend;
 
 /// Shows who wrote which relationship, and takes writes back.
 pub struct HistoryService {
     backend: Arc<Backend>,
+    unfinished: Arc<UnfinishedWrite>,
 }
 
 impl HistoryService {
     pub(crate) fn new(backend: &Arc<Backend>) -> Self {
-        Self { backend: Arc::clone(backend) }
+        Self { backend: Arc::clone(backend), unfinished: Arc::default() }
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::model::{Revision, TimestampMs, Tuple, TupleKey, TupleUpdate, UpdateKind};
-use quorate_storage::store::{ReadView, StoreError};
+use quorate_storage::store::{ReadView, StoreError, TupleVersion};
 
 use super::later_writes::{LaterWrites, previous};
 use super::states::stored_values;
@@ -59,7 +59,17 @@ impl ReversalReader<'_> {
         for view in [self.before, self.view].into_iter().filter(|_| is_single) {
             keys.extend(stored_values(&*view.tuples(), key)?.into_iter().map(|value| value.key));
         }
-        let changes = self.changes(key, is_single)?;
+        let (metadata, since) = (self.view.metadata(), self.later.range.since);
+        let mut versions = Vec::with_capacity(keys.len());
+        for key in &keys {
+            versions.push((key, metadata.versions(key, since, self.view.revision())?));
+        }
+        // The entries since the beginning of the range that have changed this place.
+        let changes: BTreeSet<Revision> = if is_single {
+            metadata.relation_changes(&key.resource, &key.relation, since)?
+        } else {
+            versions.iter().flat_map(|(_, all)| all).map(|(at, _)| *at).filter(|at| *at > since).collect()
+        };
         let (mut is_changed_since, mut moved_at) = (false, None);
         for &later in changes.iter().filter(|later| **later > at) {
             if self.later.is_own(later)? {
@@ -76,13 +86,13 @@ impl ReversalReader<'_> {
                 break;
             }
         }
-        let (mut before, origin) = self.state(&keys, previous(first))?;
-        let (mut current, _) = self.state(&keys, self.view.revision())?;
+        let (mut before, origin) = state(&versions, previous(first));
+        let (mut current, _) = state(&versions, self.view.revision());
         for tuples in [&mut before, &mut current] {
             tuples.retain(|tuple| !tuple.qualifiers.expired(self.now));
         }
         Ok(Some(Reversal {
-            written: self.state(&keys, at)?.0,
+            written: state(&versions, at).0,
             updates,
             is_single,
             is_reverted: current == before && changes.last().is_some_and(|last| *last > at),
@@ -104,33 +114,19 @@ impl ReversalReader<'_> {
         Ok(metadata.last_change(key, at)?.is_some_and(|(_, qualifiers)| qualifiers.is_none())
             && metadata.write_record(at)?.is_some_and(|record| record.author.moved_from.is_some()))
     }
+}
 
-    /// The entries since the beginning of the range that have changed the place of `key`.
-    fn changes(&self, key: &TupleKey, is_single: bool) -> Result<BTreeSet<Revision>, StoreError> {
-        let (metadata, since) = (self.view.metadata(), self.later.range.since);
-        if is_single {
-            return metadata.relation_changes(&key.resource, &key.relation, since);
-        }
-        let mut changes = BTreeSet::new();
-        let mut through = self.view.revision();
-        while let Some((at, _)) = metadata.last_change(key, through)?.filter(|(at, _)| *at > since) {
-            changes.insert(at);
-            through = previous(at);
-        }
-        Ok(changes)
+/// The tuples that stood at a revision, and the last known entry that had changed any of their keys. The `versions` of each key
+/// come newest first.
+fn state(versions: &[(&TupleKey, Vec<TupleVersion>)], at: Revision) -> (Vec<Tuple>, Revision) {
+    let mut tuples = Vec::new();
+    let mut origin = Revision::ZERO;
+    for (key, all) in versions {
+        let Some((changed_at, qualifiers)) = all.iter().find(|(changed_at, _)| *changed_at <= at) else { continue };
+        tuples.extend(qualifiers.clone().map(|qualifiers| Tuple { key: TupleKey::clone(key), qualifiers }));
+        origin = origin.max(*changed_at);
     }
-
-    /// Those of `keys` that stood at a revision, and the last known entry that had changed any of `keys`.
-    fn state(&self, keys: &BTreeSet<TupleKey>, at: Revision) -> Result<(Vec<Tuple>, Revision), StoreError> {
-        let mut tuples = Vec::new();
-        let mut origin = Revision::ZERO;
-        for key in keys {
-            let (changed_at, qualifiers) = self.view.metadata().last_change(key, at)?.unwrap_or_default();
-            tuples.extend(qualifiers.map(|qualifiers| Tuple { key: key.clone(), qualifiers }));
-            origin = origin.max(changed_at);
-        }
-        Ok((tuples, origin))
-    }
+    (tuples, origin)
 }
 
 fn find<'t>(tuples: &'t [Tuple], key: &TupleKey) -> Option<&'t Tuple> {

@@ -2,10 +2,10 @@
 //!
 //! They can also show the tuples as if certain caveats failed, so that a comparison can try each outcome of each caveat.
 
-use std::collections::HashSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use foldhash::HashSet;
 use parking_lot::Mutex;
 use quorate_core::model::{
     CaveatUse, ObjectRef, Qualifiers, RelationName, SubjectRef, Tuple, TupleFilter, TupleKey, TypeName,
@@ -58,14 +58,14 @@ impl<'a> States<'a> {
             State { stored: view.tuples(), with_added, edited, removed, assumptions: Arc::clone(&assumptions) }
         };
         let mut added = Vec::new();
-        let mut removed = HashSet::new();
+        let mut removed = HashSet::default();
         for (old, new) in edits.filter(|(old, new)| old != new) {
             removed.extend(old.iter().map(|it| it.key.clone()).filter(|key| new.iter().all(|it| it.key != *key)));
             added.extend_from_slice(new);
         }
         Self {
-            before: state(before, Vec::new(), HashSet::new()),
-            now: state(now, Vec::new(), HashSet::new()),
+            before: state(before, Vec::new(), HashSet::default()),
+            now: state(now, Vec::new(), HashSet::default()),
             planned: state(now, added, removed),
         }
     }
@@ -154,5 +154,30 @@ impl TupleReader for State<'_> {
             let is_shown = !self.removed.contains(&row.tuple.key) && self.holds(&row.tuple.qualifiers);
             if is_shown { visit(row) } else { ControlFlow::Continue(()) }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::model::StoreId;
+    use quorate_core::store::{MemoryStore, StateStore};
+
+    use super::*;
+    use crate::testing::key;
+
+    #[test]
+    fn the_planned_state_finds_the_tuples_of_one_relation_among_many_restored_ones() {
+        let store = MemoryStore::default();
+        let view = store.view(StoreId::DEFAULT, store.applied()).expect("readable");
+        // Subjects of a type before that of the resource, and of a type behind it.
+        let of_relation = |id: usize, relation: &str| {
+            ["bot:b", "user:u"].map(|subject| Tuple::unqualified(key(&format!("doc:{id}#{relation}@{subject}"))))
+        };
+        let restored: Vec<Tuple> =
+            (0..50).flat_map(|id| [of_relation(id, "owner"), of_relation(id, "viewer")]).flatten().collect();
+        let states = States::new(&*view, &*view, [(&[][..], &restored[..])].into_iter());
+        for wanted in restored.chunks(2) {
+            assert_eq!(stored_values(&states.planned, &wanted[0].key).expect("readable"), wanted);
+        }
     }
 }

@@ -16,6 +16,7 @@ use quorate_state_machine::{Applied, CommandBody, Outcome, ProposalResult, UndoT
 use super::HistoryService;
 use super::later_writes::{UndoRange, previous};
 use super::operation_start::OperationSearch;
+use super::undo_changes::UndoChanges;
 use super::undo_cursor::UndoCursor;
 use super::undo_plan::{Purpose, plan};
 use super::undo_request::{Undo, UndoAnswer};
@@ -131,10 +132,10 @@ impl HistoryService {
         purpose: Purpose,
         states: [ReadContext; 2],
     ) -> Result<(UndoAnswer, Option<CommandBody>), Error> {
-        let changes = self.backend.changes()?;
+        let changes = UndoChanges { source: self.backend.changes()?, unfinished: Arc::clone(&self.unfinished) };
         let views = Arc::clone(self.backend.views()?);
         let request = request.clone();
-        let plan = move || plan(&request, range, from, purpose, states.each_ref(), views.key_values(), &*changes);
+        let plan = move || plan(&request, range, from, purpose, states.each_ref(), views.key_values(), &changes);
         self.backend.pool.run(call.deadline, plan).await
     }
 

@@ -6,8 +6,9 @@
 
 use std::cell::Cell;
 use std::collections::{BTreeSet, HashMap, HashSet};
+use std::ops::ControlFlow;
 
-use quorate_consistency::{Change, ChangeSource, Zookie};
+use quorate_consistency::{Change, Zookie};
 use quorate_core::model::{
     Author, Error, ErrorCode, Revision, SourceName, Tuple, TupleKey, TupleUpdate, UpdateKind, limits,
 };
@@ -15,13 +16,14 @@ use quorate_core::mutant::Mutant;
 use quorate_core::schema::Schema;
 use quorate_state_machine::{CommandBody, GuardedUndo, KeyedRequest, SourceState, UndoTuples, WriteTuples};
 use quorate_storage::store::intents::{self, IntentKind};
-use quorate_storage::store::{KeyValues, StoreError};
+use quorate_storage::store::{ChangeRecord, KeyValues, StoreError};
 
 use super::effects::{Audience, Effect, Effects, Precision, Side};
 use super::later_writes::{LaterWrites, UndoRange, previous};
 use super::new_access::{NewAccess, Suspect};
 use super::reversal::{Reversal, ReversalReader};
 use super::states::{States, stored_values};
+use super::undo_changes::UndoChanges;
 use super::undo_cursor::{Pass, UndoCursor};
 use super::undo_request::{Undo, UndoAnswer, UndoResult, Undone};
 use crate::backend::ReadContext;
@@ -51,7 +53,7 @@ pub(super) fn plan(
     purpose: Purpose,
     [earlier, latest]: [&ReadContext; 2],
     key_values: &dyn KeyValues,
-    changes: &dyn ChangeSource,
+    changes: &UndoChanges,
 ) -> Result<(UndoAnswer, Option<CommandBody>), Error> {
     let zookie = latest.zookie;
     let (keyed, applied_at) = match purpose {
@@ -95,6 +97,7 @@ pub(super) fn plan(
     };
     let mut next = from;
     let mut part = planner.read_part(&change.updates, &mut next)?;
+    changes.keep(latest.store, at, &change, next.after < at);
     let is_whole = range.operation.is_none() && from == UndoCursor::start(range) && next.after == at;
     planner.select(&mut part, &mut next, is_whole)?;
     let (deletions, touches) = planner.withhold(&mut part, next, is_whole)?;
@@ -145,11 +148,11 @@ enum NextWrite {
 fn next_write(
     range: UndoRange,
     latest: &ReadContext,
-    changes: &dyn ChangeSource,
+    changes: &UndoChanges,
     mut after: Revision,
 ) -> Result<NextWrite, Error> {
     for _ in 0..WRITES_AT_ONCE {
-        let next = changes.changes(latest.store, after, 1)?.records.into_iter().next();
+        let next = changes.next(latest.store, after)?;
         let Some((at, change)) = next.filter(|(at, _)| *at <= range.through) else {
             return Ok(NextWrite::NoneThrough(range.through));
         };
@@ -170,7 +173,7 @@ struct Planner<'a> {
     at: Revision,
     earlier: &'a ReadContext,
     latest: &'a ReadContext,
-    changes: &'a dyn ChangeSource,
+    changes: &'a UndoChanges,
     later: LaterWrites<'a>,
     effects: Effects<'a>,
     sources: Vec<(SourceName, SourceState)>,
@@ -179,8 +182,13 @@ struct Planner<'a> {
 }
 
 impl<'a> Planner<'a> {
-    fn states(&self, part: &[Reversal]) -> States<'a> {
-        States::new(&*self.earlier.view, &*self.latest.view, part.iter().map(|it| (&it.current[..], &it.target[..])))
+    fn states<'r>(&self, reversals: impl Iterator<Item = &'r Reversal>) -> States<'a> {
+        States::new(&*self.earlier.view, &*self.latest.view, reversals.map(|it| (&it.current[..], &it.target[..])))
+    }
+
+    /// The states in which only attributes may be read. That is all which the effect of a change depends on.
+    fn attribute_states(&self, part: &[Reversal]) -> States<'a> {
+        self.states(part.iter().filter(|it| self.effects.is_attribute(it.key())))
     }
 
     /// The effect of what the undo does.
@@ -197,9 +205,16 @@ impl<'a> Planner<'a> {
     fn read_part(&self, updates: &[TupleUpdate], cursor: &mut UndoCursor) -> Result<Vec<Reversal>, StoreError> {
         // The updates of a single attribute go together, with the first.
         let mut values: HashMap<_, Vec<usize>> = HashMap::new();
-        for (position, TupleUpdate { tuple: Tuple { key, .. }, .. }) in updates.iter().enumerate() {
+        for TupleUpdate { tuple: Tuple { key, .. }, .. } in updates.iter().skip(cursor.updates).take(PART_UPDATES) {
             if attributes::is_single(self.schemas[0], key) {
-                values.entry((&key.resource, &key.relation)).or_default().push(position);
+                values.insert((&key.resource, &key.relation), Vec::new());
+            }
+        }
+        if !values.is_empty() {
+            for (position, TupleUpdate { tuple: Tuple { key, .. }, .. }) in updates.iter().enumerate() {
+                if let Some(all) = values.get_mut(&(&key.resource, &key.relation)) {
+                    all.push(position);
+                }
             }
         }
         let (before, view) = (&*self.earlier.view, &*self.latest.view);
@@ -258,7 +273,7 @@ impl<'a> Planner<'a> {
 
     /// Leaves out all values that `part` restores to a set, if they do not all fit.
     fn obey_limits(&self, part: &mut [Reversal]) -> Result<(), StoreError> {
-        let states = self.states(part);
+        let states = self.attribute_states(part);
         for reversal in part.iter_mut().filter(|it| it.changes() && !it.is_single && !it.target.is_empty()) {
             let key @ TupleKey { resource, relation, .. } = reversal.key();
             let max_values = limits::VALUES_PER_SET;
@@ -278,7 +293,7 @@ impl<'a> Planner<'a> {
         if cursor.pass == Pass::Taking {
             self.obey_limits(part)?;
         }
-        let states = self.states(part);
+        let states = self.attribute_states(part);
         for reversal in std::mem::take(part) {
             if matches!(reversal.obstacle, Some(UndoResult::OwnedBySource(_) | UndoResult::RefusedBySchema(_))) {
                 let (was, is): (Side<'_>, Side<'_>) =
@@ -300,7 +315,7 @@ impl<'a> Planner<'a> {
 
     /// Takes out of `part` what would break the first rule.
     fn withhold(&self, part: &mut [Reversal], cursor: UndoCursor, is_whole: bool) -> Result<Guards, Error> {
-        let states = self.states(part);
+        let states = self.attribute_states(part);
         let mut giving = Vec::new();
         for (position, reversal) in part.iter().enumerate() {
             let effect = self.effect(reversal, &states, Precision::Tuples)?;
@@ -394,7 +409,7 @@ impl<'a> Planner<'a> {
             if suspects.is_empty() {
                 return Ok(());
             }
-            let states = self.states(part);
+            let states = self.states(part.iter());
             let found = search.find(part, &suspects, &states)?;
             if found.is_empty() {
                 return Ok(());
@@ -419,41 +434,46 @@ impl<'a> Planner<'a> {
         let end = if skips_others { range.through } else { self.latest.zookie.revision };
         let mut differences = BTreeSet::new();
         let mut read = 0;
-        let mut after = range.since;
-        while after < end && !suspects.is_empty() {
-            let next = Revision::new(after.index() + 1);
-            if self.later.is_own_undo(next)? || (skips_own && self.later.is_own(next)?) {
-                after = next;
-                continue;
-            }
-            let page = self.changes.changes(self.latest.store, after, WRITES_AT_ONCE)?;
-            for (at, change) in page.records.iter().filter(|(at, _)| *at <= end) {
-                let is_own = range.has(*at, change.author.as_ref().map_or(0, |author| author.operation));
-                if (if is_own { skips_own } else { skips_others }) || self.later.is_own_undo(*at)? {
-                    continue;
-                }
-                read += if is_own { 0 } else { change.updates.len() };
-                for TupleUpdate { kind, tuple: Tuple { key, .. } } in &change.updates {
-                    let is_concerned = match (self.effects.audience(key)?, &concerned) {
-                        (Audience::One(subject), Some(subjects)) => subjects.contains(subject),
-                        _ => true,
-                    };
-                    if is_concerned && (*kind != UpdateKind::Delete || self.effects.may_give_by_deletion(key)?) {
-                        differences.insert(key.clone());
-                    }
-                }
-            }
-            if read > MAX_LATER_UPDATES || differences.len() > MAX_DIFFERENCES {
-                return Ok(None);
-            }
-            after = page.through.max(next);
+        if suspects.is_empty() {
+            return Ok(Some(differences));
         }
-        Ok(Some(differences))
+        let mut add = |at: Revision, change: ChangeRecord| -> Result<bool, StoreError> {
+            let is_own = range.has(at, change.author.as_ref().map_or(0, |author| author.operation));
+            if (if is_own { skips_own } else { skips_others }) || self.later.is_own_undo(at)? {
+                return Ok(true);
+            }
+            read += if is_own { 0 } else { change.updates.len() };
+            for TupleUpdate { kind, tuple: Tuple { key, .. } } in change.updates {
+                let is_concerned = match (self.effects.audience(&key)?, &concerned) {
+                    (Audience::One(subject), Some(subjects)) => subjects.contains(subject),
+                    _ => true,
+                };
+                if is_concerned && (kind != UpdateKind::Delete || self.effects.may_give_by_deletion(&key)?) {
+                    differences.insert(key);
+                }
+            }
+            Ok(read <= MAX_LATER_UPDATES && differences.len() <= MAX_DIFFERENCES)
+        };
+        // Otherwise each part would decode all of the writes, and all earlier parts.
+        let is_skipped =
+            |at| self.later.is_own_undo(at).unwrap_or(false) || (skips_own && self.later.is_own(at).unwrap_or(false));
+        let mut is_within_limits = Ok(true);
+        self.changes.source.state().changes_at(
+            self.latest.store,
+            range.since,
+            end,
+            &|at| !is_skipped(at),
+            &mut |at, change| {
+                is_within_limits = add(at, change);
+                if matches!(is_within_limits, Ok(true)) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            },
+        )?;
+        Ok(is_within_limits?.then_some(differences))
     }
 
     /// Marks what the write gave, and the undo does not take.
     fn name_remainder(&self, part: &mut [Reversal]) -> Result<(), StoreError> {
-        let States { before, now, planned } = &self.states(part);
+        let States { before, now, planned } = &self.attribute_states(part);
         for reversal in part.iter_mut().filter(|reversal| reversal.is_moved() || reversal.target != reversal.before) {
             let gives = |to| {
                 self.effects.of(reversal.key(), (&reversal.before, before), to, Precision::Tuples).map(|it| it.gives)
@@ -467,7 +487,7 @@ impl<'a> Planner<'a> {
     /// Marks what was treated as a ban, and gives access if it is a right: what the write added and the undo leaves, and what
     /// the undo restores against a later revocation.
     fn name_possible_rights(&self, part: &mut [Reversal]) -> Result<(), StoreError> {
-        let States { before, now, planned } = &self.states(part);
+        let States { before, now, planned } = &self.attribute_states(part);
         let mut widened = Vec::new();
         for reversal in part.iter_mut() {
             let key = reversal.key();

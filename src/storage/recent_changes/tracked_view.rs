@@ -139,6 +139,10 @@ impl ViewMetadata for TrackedView {
         self.untracked().last_change(key, at)
     }
 
+    fn versions(&self, key: &TupleKey, since: Revision, through: Revision) -> Result<Vec<TupleVersion>, StoreError> {
+        self.untracked().versions(key, since, through)
+    }
+
     fn relation_changes(
         &self,
         resource: &ObjectRef,

@@ -10,12 +10,13 @@ use super::database::{Database, engine, handle};
 use super::keys::{self, Prefix};
 use super::options::Family;
 
-/// Visits the changes of `store` in `(after, through]`, in order, until the visitor stops.
+/// Visits the changes of `store` at the `wanted` revisions in `(after, through]`, in order, until the visitor stops.
 pub(super) fn visit(
     db: &Database,
     store: StoreId,
     after: Revision,
     through: Revision,
+    wanted: &dyn Fn(Revision) -> bool,
     visit: &mut dyn FnMut(Revision, ChangeRecord) -> ControlFlow<()>,
 ) -> Result<(), StoreError> {
     // Both lie at or below the applied revision, so neither overflows.
@@ -25,7 +26,8 @@ pub(super) fn visit(
     let mut iterator = db.raw_iterator_cf_opt(handle(db, Family::Changelog), options);
     iterator.seek(next(after));
     while let Some((key, value)) = iterator.item() {
-        if visit(keys::decode_change_key(key)?, codec::decode_change(value)?).is_break() {
+        let at = keys::decode_change_key(key)?;
+        if wanted(at) && visit(at, codec::decode_change(value)?).is_break() {
             return Ok(());
         }
         iterator.next();

@@ -99,7 +99,7 @@ fn is_still_empty(view: &RocksView, filter: &TupleFilter, range: &EmptyRange) ->
             && keys::tuple_key(view.store(), order, &tuple.key, Revision::ZERO) <= range.end
     };
     let (mut updates, mut is_empty) = (0, true);
-    changelog::visit(generation.db(), view.store(), range.at, view.pinned_revision(), &mut |_, record| {
+    changelog::visit(generation.db(), view.store(), range.at, view.pinned_revision(), &|_| true, &mut |_, record| {
         is_empty = updates <= range.rows && !record.updates.iter().any(is_new_match);
         updates += record.updates.len().max(1);
         if is_empty { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }

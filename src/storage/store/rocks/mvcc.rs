@@ -134,6 +134,30 @@ pub(super) fn last_change(
     }
 }
 
+/// The versions of `key` up to `through`, newest first, down to the one that the state `since` shows: one seek.
+pub(super) fn versions(
+    db: &Database,
+    store: StoreId,
+    key: &TupleKey,
+    since: Revision,
+    through: Revision,
+) -> Result<Vec<TupleVersion>, StoreError> {
+    let order = ScanOrder::ByResource;
+    let tuple = keys::tuple_prefix(store, order, TupleNames::of(key));
+    let mut iterator = iterate(db, Family::TuplesByResource, &tuple, SeekRange::OneGroup, StorageTier::Disk);
+    iterator.seek(keys::versioned(tuple.bytes(), through));
+    let mut versions = Vec::new();
+    while let Some((key, value)) = iterator.item() {
+        let (_, at) = keys::split_version(order, key)?;
+        versions.push((at, values::decode_tuple(keys::keyspace(order), value)?));
+        if at <= since {
+            return Ok(versions);
+        }
+        iterator.next();
+    }
+    iterator.status().map_err(read_error).map(|()| versions)
+}
+
 /// Decodes the tuple version written at `at`.
 pub(super) fn live(order: ScanOrder, at: Revision, value: &[u8]) -> Result<Option<LiveVersion>, StoreError> {
     Ok(values::decode_tuple(keys::keyspace(order), value)?.map(|qualifiers| (at, qualifiers)))

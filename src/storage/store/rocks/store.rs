@@ -203,6 +203,17 @@ impl StateStore for RocksStore {
         through: Revision,
         visit: &mut dyn FnMut(Revision, ChangeRecord) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
+        self.changes_at(store, after, through, &|_| true, visit)
+    }
+
+    fn changes_at(
+        &self,
+        store: StoreId,
+        after: Revision,
+        through: Revision,
+        wanted: &dyn Fn(Revision) -> bool,
+        visit: &mut dyn FnMut(Revision, ChangeRecord) -> ControlFlow<()>,
+    ) -> Result<(), StoreError> {
         let generation = self.generation();
         // As for a view, the pin keeps the records after `after`.
         let _pin = generation.pins().pin(after);
@@ -212,7 +223,7 @@ impl StateStore for RocksStore {
         if after >= through {
             return Ok(());
         }
-        changelog::visit(generation.db(), store, after, through, visit)
+        changelog::visit(generation.db(), store, after, through, wanted, visit)
     }
 
     fn expired_changes(&self, store: StoreId) -> Result<ExpiredChanges, StoreError> {

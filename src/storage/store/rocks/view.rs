@@ -116,6 +116,10 @@ impl ViewMetadata for RocksView {
         mvcc::last_change(self.generation.db(), self.store, key, at, StorageTier::Disk)
     }
 
+    fn versions(&self, key: &TupleKey, since: Revision, through: Revision) -> Result<Vec<TupleVersion>, StoreError> {
+        mvcc::versions(self.generation.db(), self.store, key, since, through)
+    }
+
     fn relation_changes(
         &self,
         resource: &ObjectRef,
