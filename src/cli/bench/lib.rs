@@ -133,7 +133,7 @@ pub struct BenchArgs {
     /// from a cluster where --openfga loaded it
     #[arg(long, conflicts_with_all = ["etcd", "shadow", "points", "openfga"])]
     openfga_only: bool,
-    /// The endpoint is an etcd server: `write` puts keys, `flat` gets them
+    /// The endpoint is an etcd server: `write` puts keys, `flat` gets them, `mix` does both
     #[arg(long)]
     etcd: bool,
     /// For new-enemy: edges to check too, which follow the scratch store; separate several with commas

@@ -117,13 +117,13 @@ async fn prepare_etcd(lane: &NodeConnection, wanted: &WorkloadSpec<'_>) -> Resul
     let operations = match wanted.workload {
         Workload::Empty => Arc::from([workload::empty()]),
         Workload::Write => Arc::from([]),
-        Workload::Flat => {
+        Workload::Flat | Workload::Mix => {
             if wanted.loads {
                 etcd::load(lane, wanted.dataset).await?;
             }
             etcd::reads(wanted.dataset, serializable, wanted.seed)
         }
-        _ => return Err(Failure::usage("--etcd needs --workload write, flat or empty")),
+        _ => return Err(Failure::usage("--etcd needs --workload write, flat, mix or empty")),
     };
     Ok(PreparedWorkload {
         operations,
