@@ -1,11 +1,13 @@
-"""A small gRPC client without generated code, and the requests that `counts.py` and `training.py` send with it."""
+"""A small gRPC client without generated code, and the requests that several benchmarks send with it."""
 
 import select
+import ssl
 import struct
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Self
 
 from harness import KEY, http2
+from harness.http2 import varint
 
 PATIENCE_S = 120
 # The page size of Quorate's client packages.
@@ -13,10 +15,6 @@ PAGE = 1000
 # In HPACK, the dynamic table follows 61 static entries.
 NEWEST_INDEX, INDEXED = 62, 0x80
 VARINT, DOUBLE, BYTES = 0, 1, 2
-
-
-def varint(value: int) -> bytes:
-    return bytes([value]) if value < 0x80 else bytes([value & 0x7F | 0x80]) + varint(value >> 7)
 
 
 def field(number: int, value: float | str | bytes) -> bytes:
@@ -61,11 +59,22 @@ def messages(stream: bytes) -> Iterator[bytes]:
 
 
 class Client:
-    """Calls one method of the PermissionsService. As in gRPC for Go, only the first call spells out its headers."""
+    """Calls one method: of the PermissionsService, or by its whole path. As in gRPC for Go, only the first call spells out its
+    headers, except those that are `unindexed`."""
 
-    def __init__(self, port: int, method: str, metadata: Mapping[str, str] = {}) -> None:
-        self.method, self.connection = method, http2.Connection(port)
-        headers = {":path": f"/authzed.api.v1.PermissionsService/{method}", **http2.GRPC_FIELDS}
+    def __init__(
+        self,
+        port: int,
+        method: str,
+        metadata: Mapping[str, str] = {},
+        unindexed: Sequence[tuple[str, str]] = (),
+        tls: ssl.SSLContext | None = None,
+    ) -> None:
+        self.method, self.connection = method, http2.Connection(port, tls=tls)
+        self.unindexed = http2.header_block(unindexed)
+        self.open_streams: list[int] = []
+        path = method if method.startswith("/") else f"/authzed.api.v1.PermissionsService/{method}"
+        headers = {":path": path, **http2.GRPC_FIELDS}
         headers |= {"user-agent": "benches", "authorization": f"Bearer {KEY}", **metadata}
         self.headers = http2.header_block(headers.items(), adds_to_table=True)
         self.indexed_headers = bytes(INDEXED | NEWEST_INDEX + age for age in reversed(range(len(headers))))
@@ -76,13 +85,17 @@ class Client:
     def __exit__(self, *_: object) -> None:
         self.connection.socket.close()
 
-    def call_together(self, requests: Sequence[bytes]) -> list[list[bytes]]:
-        """Sends the requests in one packet, and returns the messages of each response. A call that fails at once has none."""
-        responses: dict[int, bytearray] = {}
+    def send(self, requests: Sequence[bytes]) -> None:
+        """Sends the requests in one packet."""
         for request in requests:
-            responses[self.connection.post(self.headers, http2.length_prefixed(request))] = bytearray()
+            self.open_streams.append(self.connection.post(self.headers + self.unindexed, http2.length_prefixed(request)))
             self.headers = self.indexed_headers
-        unanswered = set(responses)
+        self.connection.flush()
+
+    def receive(self) -> list[list[bytes]]:
+        """The messages of the response to each request that was sent. A call that fails at once has none."""
+        responses = {stream: bytearray() for stream in self.open_streams}
+        unanswered, self.open_streams = set(responses), []
         while unanswered:
             self.connection.flush()
             writable = [self.connection] if self.connection.unsent else []
@@ -97,6 +110,10 @@ class Client:
                 elif kind == http2.RST_STREAM and stream in unanswered:
                     raise ConnectionError(f"{self.method}: the server reset a call")
         return [list(messages(bytes(response))) for response in responses.values()]
+
+    def call_together(self, requests: Sequence[bytes]) -> list[list[bytes]]:
+        self.send(requests)
+        return self.receive()
 
     def call(self, request: bytes) -> list[bytes]:
         return self.call_together([request])[0]

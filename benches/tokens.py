@@ -22,6 +22,8 @@ from harness import KEY, Cluster, end_on_signals, scratch_folder
 
 MOST = 1.05
 ISSUER, AUDIENCE = "https://idp.example/oauth2/default", "api://quorate"
+# The subject of the token.
+CLIENT = "c" * 20
 KEY_FILE = f"""[[issuer]]
 name = "idp"
 url = "{ISSUER}"
@@ -45,9 +47,9 @@ def signed_token(folder: Path) -> str:
     private = str(folder / "private.pem")
     output("openssl", "genrsa", "-out", private, "2048")
     output("openssl", "rsa", "-in", private, "-pubout", "-out", str(folder / "public.pem"))
-    client, now = "c" * 20, int(time.time())
+    now = int(time.time())
     claims = {"jti": "t" * 46, "iss": ISSUER, "aud": AUDIENCE, "iat": now, "exp": now + 3600}
-    claims |= {"cid": client, "scp": ["documents"], "sub": client}
+    claims |= {"cid": CLIENT, "scp": ["documents"], "sub": CLIENT}
     text = ".".join(encoded(json.dumps(part).encode()) for part in ({"alg": "RS256", "kid": "k" * 43}, claims))
     return f"{text}.{encoded(output('openssl', 'dgst', '-sha256', '-sign', private, given=text.encode()))}"
 

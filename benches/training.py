@@ -30,6 +30,7 @@ import grpc_client
 from expiring import say
 from grpc_client import ALLOWED, CONDITIONAL, DENIED, FULLY_CONSISTENT, Client, check, check_request, expect, field
 from harness import KEY, Cluster, calm, end_on_signals, free_ports, scratch_folder, wait_for
+from harness.http2 import varint
 from harness.processes import Key
 from overload import certificate
 
@@ -284,7 +285,7 @@ def preconditions_and_deletions(training: Training) -> None:
             updates = b"".join(field(1, field(1, create) + field(2, viewer)) for viewer in viewers)
             expect("responses to a write", len(writer.call(updates + field(2, field(1, must_not_match) + field(2, document)))), 1)
             [deleted] = deleter.call(field(1, document))
-            expect("deleted relationships", grpc_client.fields(deleted)[3], grpc_client.varint(TOGETHER))
+            expect("deleted relationships", grpc_client.fields(deleted)[3], varint(TOGETHER))
 
 
 def watch(training: Training) -> None:

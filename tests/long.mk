@@ -260,7 +260,7 @@ soak: packages-chaos
 
 ## bench: a benchmark on the release binary; benches/README.md describes them, and says which write the performance page.
 ## NAME is one of: etcd side_by_side availability failover distance cost edges overload goodput growth backup beyond_memory size
-## expiring connector scim filter tenants tokens trail counts. Without NAME, the first two run. BENCH="--help" lists the options
+## expiring connector scim filter tenants tokens trail counts breadth. Without NAME, the first two run. BENCH="--help" lists options
 bench: packages-bench
 	$(RELEASE)
 	$(if $(NAME),$(call benchmark,$(NAME),$(BENCH)),$(call benchmark,etcd) && $(call benchmark,side_by_side,$(BENCH)))

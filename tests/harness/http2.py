@@ -1,9 +1,11 @@
 """Hand-made HTTP/2, for clients that must be faster than a gRPC library, or do what no library does."""
 
-import socket
+import ssl
 import struct
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+
+from .network import connect
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 DATA, HEADERS, RST_STREAM, SETTINGS, PING, GOAWAY, WINDOW_UPDATE = 0, 1, 3, 4, 6, 7, 8
@@ -20,9 +22,13 @@ def frame(kind: int, flags: int, stream: int, body: bytes = b"") -> bytes:
     return struct.pack(">IBI", len(body) << 8 | kind, flags, stream) + body
 
 
+def varint(value: int) -> bytes:
+    """As in protobuf, and in the rest of a long integer in HPACK."""
+    return bytes([value]) if value < 0x80 else bytes([value & 0x7F | 0x80]) + varint(value >> 7)
+
+
 def literal(text: str) -> bytes:
-    assert len(text) < 127
-    return bytes([len(text)]) + text.encode()
+    return (bytes([len(text)]) if len(text) < 0x7F else b"\x7f" + varint(len(text) - 0x7F)) + text.encode()
 
 
 def header_block(fields: Iterable[tuple[str, str]], adds_to_table: bool = False) -> bytes:
@@ -42,9 +48,8 @@ def length_prefixed(message: bytes) -> bytes:
 class Connection:
     """Ignores the server's flow control, so all open requests together must be small. Never extends its own windows."""
 
-    def __init__(self, port: int, stream_window: int = WIDE_WINDOW) -> None:
-        self.socket = socket.create_connection(("127.0.0.1", port))
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    def __init__(self, port: int, stream_window: int = WIDE_WINDOW, tls: ssl.SSLContext | None = None) -> None:
+        self.socket = connect(port, tls)
         self.socket.setblocking(False)
         self.next_stream, self.max_streams = 1, 1
         self.received = b""
@@ -70,12 +75,16 @@ class Connection:
 
     def flush(self) -> None:
         if self.unsent:
-            with suppress(BlockingIOError):
+            with suppress(BlockingIOError, ssl.SSLWantWriteError):
                 del self.unsent[: self.socket.send(self.unsent)]
 
     def frames(self) -> Iterator[tuple[int, int, int, bytes]]:
         """Reads once, and answers pings and settings. Yields the kind, flags, stream and body of each other frame."""
-        if not (more := self.socket.recv(1 << 18)):
+        try:
+            more = self.socket.recv(1 << 18)
+        except ssl.SSLWantReadError:  # a record of TLS that is incomplete, or has no data
+            return
+        if not more:
             raise ConnectionError("the server closed the connection")
         data, at = self.received + more, 0
         while at + 9 <= len(data):

@@ -31,6 +31,13 @@ def accepts(port: int) -> bool:
     return False
 
 
+def connect(port: int, tls: ssl.SSLContext | None = None) -> socket.socket:
+    """A connection that sends at once."""
+    connection = socket.create_connection(("127.0.0.1", port))
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return tls.wrap_socket(connection, server_hostname="127.0.0.1") if tls else connection
+
+
 def claim_block() -> int:
     """The first of 200 free ports, which no other test takes until this process ends."""
     locks = Path(tempfile.gettempdir(), "quorate-test-ports")

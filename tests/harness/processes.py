@@ -95,13 +95,12 @@ class Processes:
 
     def cpu_seconds(self) -> float:
         """The CPU time that the processes have used so far."""
-        ticks = 0
+        seconds = 0.0
         for pid in self.pids():
-            # A process of a database may have ended meanwhile. The name of the program, in parentheses, may hold anything.
+            # A process of a database may have ended meanwhile.
             with suppress(OSError):
-                fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-                ticks += int(fields[11]) + int(fields[12])
-        return ticks / TICKS
+                seconds += time.clock_gettime(~pid << 3 | 2)  # the clock that clock_getcpuclockid(3) names on Linux
+        return seconds
 
     def stop(self, key: Key, how: signal.Signals = signal.SIGTERM) -> int:
         """Ends a process by a signal, and returns its status."""
