@@ -77,7 +77,7 @@ impl SentRows {
             | RowUpdate::UnacceptedInPart { given, .. } => given,
             RowUpdate::Gone | RowUpdate::Waits { .. } | RowUpdate::Fails { .. } | RowUpdate::Unaccepted { .. } => &[],
         };
-        let mut marks = attributes.needed(row, sent, remainder, given, &self.owned)?;
+        let mut marks = attributes.needed(row, sent, remainder, given, &self.owned, schemas)?;
         marks.retain(|mark| schemas.accepts(mark));
         // What the connector has marked stays unknown when a schema accepts the rest.
         if let RowUpdate::Unaccepted { tuples, .. } | RowUpdate::UnacceptedInPart { tuples, .. } = &mut state {

@@ -2,7 +2,8 @@
 //! of an attribute value that could not be read, so that the attribute counts as unknown and not as absent.
 //!
 //! Invariant: where a schema reads an absent value as a default or by `has`, a value that a row has lost is never just absent.
-//! Other attributes get no marks here: they are unknown without one. So a schema that begins to read absence is refused while a
+//! Nor is an element of a set that can take access away: other rows may fill that set, which would then look complete.
+//! Other attributes get no marks here: they grant nothing without one. So a schema that begins to read absence is refused while a
 //! row that is not applied may have lost such a value.
 
 use std::collections::BTreeSet;
@@ -16,6 +17,7 @@ use quorate_core::schema::{AttributeType, Schema};
 use quorate_core::text_encoding::ShellCommand;
 use quorate_storage::store::KeyValues;
 
+use super::row_validation::ActiveSchemas;
 use super::{RowRemainder, RowState, RowUpdate};
 use crate::backend::{ReadContext, SchemaChoice};
 
@@ -62,11 +64,12 @@ impl MarkedAttributes {
         remainder: Option<&RowRemainder>,
         given: &[Tuple],
         owned: &[TypeRelation],
+        schemas: &ActiveSchemas,
     ) -> Result<Vec<Tuple>, Error> {
         if Mutant::FailedRowGivesNothing.is_on() {
             return Ok(Vec::new());
         }
-        if self.0.is_empty() {
+        if remainder.is_none() && sent.tuples().eq(given) {
             return Ok(Vec::new());
         }
         let known = || sent.tuples().chain(remainder.into_iter().flat_map(RowRemainder::tuples));
@@ -93,7 +96,10 @@ impl MarkedAttributes {
         lost.extend(remainder.into_iter().flat_map(|remainder| &remainder.marks).map(object_relation));
         let mark = |(holder, name): (&ObjectRef, &RelationName)| {
             let attribute = TypeRelation { object_type: holder.object_type.clone(), relation: name.clone() };
-            Some(self.0.get(&attribute)?.mark(holder, name))
+            match self.0.get(&attribute) {
+                Some(of) => Some(of.mark(holder, name)),
+                None => schemas.mark_of_restricting_set(holder, name),
+            }
         };
         Ok(lost.into_iter().filter_map(mark).collect())
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use foldhash::{HashMap, HashSet};
 use quorate_core::model::{
-    CaveatUse, Error, ObjectRef, Qualifiers, Revision, RowName, TimestampMs, Tuple, TupleKey, limits,
+    CaveatUse, Error, ObjectRef, Qualifiers, RelationName, Revision, RowName, TimestampMs, Tuple, TupleKey, limits,
 };
 use quorate_core::mutant::Mutant;
 use quorate_core::schema::{AccessEffect, AttributeType, DependencyGraph, Member};
@@ -182,6 +182,12 @@ impl ActiveSchemas {
 
     pub(super) fn accepts(&self, tuple: &Tuple) -> bool {
         self.refuse(std::slice::from_ref(tuple)).is_none()
+    }
+
+    /// The mark of the attribute `name` of `holder`, if that is a set in which one more element can take access away.
+    pub(super) fn mark_of_restricting_set(&self, holder: &ObjectRef, name: &RelationName) -> Option<Tuple> {
+        let of = self.schemas.first()?.schema().attribute(holder.object_type.as_str(), name.as_str())?;
+        Some(of.mark(holder, name)).filter(|mark| of.is_set && self.effect(&mark.key).restricts)
     }
 
     fn attribute(&self, key: &TupleKey) -> Option<AttributeType> {

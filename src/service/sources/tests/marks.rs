@@ -30,7 +30,7 @@ const PHOTOS: &str = "use attributes
         permission view = (viewer & low(level)) - banned - hidden(labels) - has(deleted)
     }";
 
-/// `PHOTOS` without defaults and `has`: an absent value is unknown anyway, so no attribute needs a mark.
+/// `PHOTOS` without defaults and `has`: an absent value is unknown anyway, so only the set of bans needs a mark.
 fn without_defaults() -> String {
     PHOTOS.replace(" = []", "").replace(" = 0", "").replace(" - has(deleted)", "")
 }
@@ -137,7 +137,7 @@ async fn a_lost_value_is_marked_where_its_absence_would_count() {
         assert!(!photos.is_visible().await, "{state:?}");
 
         plain.send(good(), None).await.expect("valid");
-        assert!(!plain.send(state, remainder).await.expect("valid").contains("=unknown"));
+        assert!(!plain.send(state, remainder).await.expect("valid").contains("int:=unknown"));
     }
     // No permission reads `size`, so its mark is not stored.
     let idle = photos.send(fails(), Some(marking("size@int:=unknown"))).await;
@@ -149,13 +149,38 @@ async fn a_lost_value_is_marked_where_its_absence_would_count() {
 }
 
 #[tokio::test]
+async fn a_lost_element_makes_a_set_of_bans_unknown_but_not_a_set_of_grants() {
+    const MARK: &str = "labels@string:=unknown";
+    for (rule, other_label, is_ban) in [("viewer - hidden(labels)", "pets", true), ("hidden(labels)", "private", false)]
+    {
+        let schema = without_defaults().replace("(viewer & low(level)) - banned - hidden(labels)", rule);
+        let mut photos = Photos::begin(&schema).await;
+        let other = row("b", 1, &[&format!("photo:a#labels@string:{other_label}")]);
+        stored(
+            photos.services.sources.ingest(call(), rows(photos.epoch, &[0], &[1], vec![other])).await.expect("valid"),
+        );
+        photos.position = 1;
+        for (state, remainder) in [
+            (fails(), Some(marking(MARK))),
+            (RowUpdate::Gives(tuples("labels@int:7")), None),
+            (RowUpdate::Waits { reason: "why".into() }, Some(marking(MARK))),
+        ] {
+            let given = photos.send(state.clone(), remainder).await.expect("stored");
+            assert_eq!((given == MARK, photos.is_visible().await), (is_ban, !is_ban), "{rule}: {state:?}");
+            photos.send(RowUpdate::Gives(tuples("labels@string:beach")), None).await.expect("stored");
+            assert!(photos.is_visible().await, "{rule}: the row is corrected");
+        }
+    }
+}
+
+#[tokio::test]
 async fn defaults_wait_for_rows_that_failed_without_a_mark() {
     let mut photos = Photos::begin(&without_defaults()).await;
     let services = Arc::clone(&photos.services);
-    assert_eq!(photos.send(fails(), Some(marking("labels@string:=unknown"))).await.as_deref(), Ok(""));
-    let new = without_defaults().replace("set<string>", "set<string> = []");
+    assert_eq!(photos.send(fails(), Some(marking("level@int:=unknown"))).await.as_deref(), Ok(""));
+    let new = without_defaults().replace("level: int", "level: int = 0");
     let plan = services.schemas.plan_schema(call(), new.clone()).await.expect("valid");
-    assert!(plan.obstacles[0].reason.contains("`photo#labels`"), "{plan:?}");
+    assert!(plan.obstacles[0].reason.contains("`photo#level`"), "{plan:?}");
     // `keep_schema` only stores a version, which answers no checks, so it succeeds. Activating the version, releasing
     // it (letting clients name it in requests) and rolling it out would let it answer checks, so they are refused.
     let version = services.releases.keep_schema(call(), new.clone()).await.expect("it decides nothing").version;
@@ -165,13 +190,13 @@ async fn defaults_wait_for_rows_that_failed_without_a_mark() {
         services.releases.release_schema(call(), version).await.map(drop),
         services.releases.start_rollout(call(), version, RolloutBy::Resource, share).await.map(drop),
     ] {
-        let refused = refused.expect_err("the photo would lose its labels");
+        let refused = refused.expect_err("the photo would lose its level");
         assert!(refused.code == ErrorCode::SchemaInUse && refused.message.contains("rows crm"), "{refused}");
     }
 
-    // The stored version has a default for `labels`. That suffices for the mark to be kept, although it is not active.
-    let again = photos.send(fails(), Some(marking("labels@string:=unknown"))).await;
-    assert_eq!(again.as_deref(), Ok("labels@string:=unknown"));
+    // The stored version has a default for `level`. That suffices for the mark to be kept, although it is not active.
+    let again = photos.send(fails(), Some(marking("level@int:=unknown"))).await;
+    assert_eq!(again.as_deref(), Ok("level@int:=unknown"));
     services.schemas.write_schema(call(), new).await.expect("the value is marked");
 }
 
