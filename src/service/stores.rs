@@ -3,6 +3,7 @@
 
 mod copy_steps;
 mod copy_stream;
+mod deleted_copies;
 mod moving;
 mod read_only;
 mod records;
@@ -14,6 +15,7 @@ use std::time::Instant;
 
 pub use copy_steps::check_max_silence;
 pub(crate) use copy_steps::refusal_error as copy_refusal_error;
+pub use deleted_copies::MissingSuspensions;
 use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, ViewSource, Zookie};
 use quorate_core::model::{Error, ErrorCode, Language, StoreId, StoreName, StoreRecord, StoreRef, StoreUlid, limits};
@@ -21,7 +23,7 @@ use quorate_state_machine::{
     AlterStore, CreateStore, CreateStoreRefusal, DeleteStore, OpenfgaChange, Refusal, StoreAlteration, StoreSize,
 };
 pub use records::{StoreReader, StoreRecords};
-pub use restore::{CompletedStore, MissingSuspensions, OriginalStore};
+pub use restore::{CompletedStore, OriginalStore};
 
 pub(crate) use self::zookie_history::lost_zookies;
 use crate::backend::{Backend, proposal_result, require_state};

@@ -170,11 +170,13 @@ impl StoreService for Handlers {
         request: Request<wire::CompleteStoreRequest>,
     ) -> Result<Response<wire::CompleteStoreResponse>, Status> {
         let call = cluster_call(&self.services, &request);
-        let wire::CompleteStoreRequest { store, name, original, reuse_name } = request.into_inner();
+        let wire::CompleteStoreRequest { store, name, original, reuse_name, without_later_suspensions } =
+            request.into_inner();
         let called: StoreRef = store.parse().map_err(|error| to_status(Error::from(error)))?;
         let name = to_name(&name).map_err(to_status)?;
         note_request(|| AdminRequest::CompleteStore { store: called.to_string(), new_name: name.to_string() });
-        let original = original.as_ref().map(to_original).transpose().map_err(to_status)?;
+        let original =
+            original.as_ref().map(|it| to_original(it, without_later_suspensions)).transpose().map_err(to_status)?;
         if !reuse_name {
             let copy = self.services.stores.find_store(&called, call.deadline).await.map_err(to_status)?;
             let own = Vec::from_iter([copy.ulid].into_iter().chain(original.as_ref().map(|original| original.origin)));
@@ -296,14 +298,19 @@ fn to_name(text: &str) -> Result<StoreName, Error> {
     Ok(StoreName::new(text)?)
 }
 
-fn to_original(store: &wire::Store) -> Result<OriginalStore, Error> {
+fn to_original(store: &wire::Store, without_later_suspensions: bool) -> Result<OriginalStore, Error> {
     let to_id = |text: &str| {
         StoreUlid::parse(text)
             .ok_or_else(|| Error::new(ErrorCode::InvalidArgument, "an id in `original` is not a ULID"))
     };
     let ulid = to_id(&store.id)?;
     let origin = if store.origin_id.is_empty() { ulid } else { to_id(&store.origin_id)? };
-    Ok(OriginalStore { ulid, name: to_name(&store.name)?, origin })
+    let seal = (store.state() == wire::StoreState::Sealed).then(|| store.move_peer.clone());
+    if store.move_peer.len() > WRITER_BYTES {
+        let message = format!("`move_peer` in `original` has more than {WRITER_BYTES} bytes");
+        return Err(Error::new(ErrorCode::InvalidArgument, message));
+    }
+    Ok(OriginalStore { ulid, name: to_name(&store.name)?, origin, seal, without_later_suspensions })
 }
 
 fn from_missing(MissingSuspensions { copy, subjects }: MissingSuspensions) -> wire::DeletedStoreCopy {

@@ -77,7 +77,8 @@ impl StorePart {
             Self::Sources | Self::ScimSources | Self::IdempotencyKeys | Self::EnforcementModes => {
                 (Copied, Named, Named)
             }
-            Self::EnforcementPoints | Self::State => (Harmless, Harmless, Harmless),
+            Self::EnforcementPoints => (Harmless, Harmless, Harmless),
+            Self::State => (Harmless, Copied, Harmless),
             Self::ReadOnlyMark => (Refused, Harmless, Harmless),
         };
         match kind {

@@ -6,28 +6,24 @@
 //!
 //! Invariant: every call can be repeated.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeSet;
 
 use futures::future::BoxFuture;
-use quorate_consistency::{Requirement, ViewSource, Zookie};
+use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{
-    Counter, Error, ErrorCode, IdempotencyKey, Language, ObjectRef, Revision, Rollout, SchemaVersionId, StoreId,
-    StoreName, StoreRecord, StoreRef, StoreUlid, Suspension, SuspensionHistory, SuspensionScope, TimestampMs, Tuple,
-    TupleUpdate, UpdateKind, limits,
+    Counter, Error, ErrorCode, IdempotencyKey, Language, Revision, Rollout, SchemaVersionId, StoreId, StoreName,
+    StoreRef, StoreUlid, TimestampMs, Tuple, TupleUpdate, UpdateKind, limits,
 };
 use quorate_core::schema;
 use quorate_state_machine::{
-    ChangeCounter, ChangeReleases, CommandBody, DeletedCopy, DeletedStore, KeyedRequest, OpenfgaChange, OpenfgaWrite,
-    Refusal, ReleaseChange, RestoredStore, StartRollout, StoreAlteration, WriteModel, WriteTuples,
+    ChangeCounter, ChangeReleases, CommandBody, KeyedRequest, OpenfgaChange, OpenfgaWrite, Refusal, ReleaseChange,
+    RestoredStore, StartRollout, StoreAlteration, StoreState, StoreStatus, WriteModel, WriteTuples,
 };
 
+use super::deleted_copies::MissingSuspensions;
 use super::{StoreRecords, StoreService, unknown};
 use crate::Call;
 use crate::backend::ReadContext;
-
-/// The most deleted copies in an answer, and the most subjects of each.
-const REPORTED: usize = 100;
 
 /// The store that a restore copies.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,6 +32,10 @@ pub struct OriginalStore {
     pub name: StoreName,
     /// Its own origin if it is a restored store, else its id.
     pub origin: StoreUlid,
+    /// If the store is sealed: the other side of its move, which is empty if it has not moved.
+    pub seal: Option<String>,
+    /// Whether the restore goes on if the suspensions of a deleted copy are unknown.
+    pub without_later_suspensions: bool,
 }
 
 /// A restored store that is complete.
@@ -45,15 +45,6 @@ pub struct CompletedStore {
     pub zookie: Zookie,
     /// The suspensions that deleted copies of the original had, the newest copy first.
     pub missing: Vec<MissingSuspensions>,
-}
-
-/// The suspensions of a deleted copy that a restored store lacks.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MissingSuspensions {
-    /// The deleted copy, and the number of its suspensions that are missing.
-    pub copy: DeletedCopy,
-    /// The first of their subjects. Empty if history no longer has the copy; the suspensions may then be missing or not.
-    pub subjects: Vec<ObjectRef>,
 }
 
 fn invalid(why: impl std::fmt::Display) -> Error {
@@ -87,7 +78,8 @@ impl StoreService {
         })
     }
 
-    /// Gives an incomplete store its name. Succeeds also if it has that name already.
+    /// Gives an incomplete store its name, after the suspensions of deleted copies and the seal of `original`. Succeeds also if
+    /// it has that name already.
     pub fn complete_store<'a>(
         &'a self,
         call: Call,
@@ -96,13 +88,17 @@ impl StoreService {
         original: Option<OriginalStore>,
     ) -> BoxFuture<'a, Result<CompletedStore, Error>> {
         Box::pin(async move {
-            let StoreRecord { id, ulid, .. } = self.find_newest_store(called, call.deadline).await?;
-            let views = Arc::clone(self.backend.views()?);
-            let origin = original.as_ref().map_or(ulid, |original| original.origin);
+            let copy = self.find_newest_store(called, call.deadline).await?;
+            let origin = original.as_ref().map_or(copy.ulid, |original| original.origin);
             let change = StoreAlteration::CompleteCopy { name: name.clone(), origin };
-            let search =
-                move || original.map_or(Ok(Vec::new()), |original| missing_suspensions(&*views, &original, id));
-            let missing = self.backend.pool.run(call.deadline, search).await?;
+            let mut missing = Vec::new();
+            if let Some(original) = original {
+                missing = self.inherit_suspensions(call, &copy, &original).await?;
+                let status = self.status(copy.id)?;
+                if let Some(peer) = original.seal.filter(|_| copy.is_incomplete() && status.state == StoreState::Open) {
+                    self.set_status(call, called, StoreStatus { state: StoreState::Sealed, peer, ..status }).await?;
+                }
+            }
             let (store, zookie, refusal) = self.alter(call, called, change).await?;
             let completed = CompletedStore { zookie, missing };
             match refusal {
@@ -218,42 +214,6 @@ pub(super) fn check_page<'t>(tuples: impl ExactSizeIterator<Item = &'t Tuple> + 
         }
     }
     Ok(())
-}
-
-/// The suspensions that the deleted copies of `original` had, and that the store `restored` lacks. A later store with the
-/// name of the original counts as a copy: earlier feature levels record no origin. Reads a disk.
-fn missing_suspensions(
-    views: &dyn ViewSource,
-    original: &OriginalStore,
-    restored: StoreId,
-) -> Result<Vec<MissingSuspensions>, Error> {
-    let (state, present, now) = (views.key_values(), views.suspensions(), views.clock_time());
-    let is_missing = |old: &Suspension| {
-        let end = |suspension: &Suspension| suspension.terms.until.unwrap_or(TimestampMs(u64::MAX));
-        let held = present.in_force(SuspensionScope::Store(restored), &old.subject);
-        old.to.is_none() && end(old) > now && held.iter().all(|held| end(held) < end(old))
-    };
-    let mut found = BTreeMap::new();
-    for copy in DeletedCopy::list(state, original.origin)? {
-        found.insert(copy.ulid, MissingSuspensions { copy, subjects: Vec::new() });
-    }
-    for id in views.directory().deleted_stores()? {
-        let mut history = SuspensionHistory::default();
-        let Some(DeletedStore { record, .. }) = DeletedStore::read(state, id, &mut history)? else { continue };
-        let origin = RestoredStore::read(state, id)?.map(|restored| restored.origin);
-        if origin == Some(original.origin) || record.name == original.name {
-            let missing = history.of_scope(SuspensionScope::Store(id)).filter(|old| is_missing(old));
-            let subjects: BTreeSet<ObjectRef> = missing.map(|old| old.subject.clone()).collect();
-            let copy = DeletedCopy { ulid: record.ulid, name: record.name, suspensions: subjects.len() as u64 };
-            found.insert(
-                record.ulid,
-                MissingSuspensions { copy, subjects: subjects.into_iter().take(REPORTED).collect() },
-            );
-        }
-    }
-    // Ids are ordered by time. The original itself knows what became of the suspensions of its predecessors.
-    let later = found.into_values().rev().filter(|it| it.copy.ulid > original.ulid && it.copy.suspensions > 0);
-    Ok(later.take(REPORTED).collect())
 }
 
 #[cfg(test)]

@@ -3001,7 +3001,7 @@ pub struct Job {
     /// Whether queries that depend on the job fail now.
     #[prost(bool, tag = "6")]
     pub fails_queries: bool,
-    /// Once the job is published: the first state with all of it.
+    /// Once the job is published: the first state with all of it. In the answer to `write_now`: the state with that call's updates.
     #[prost(string, tag = "7")]
     pub zookie: ::prost::alloc::string::String,
     /// A state with nothing of the job.
@@ -3047,6 +3047,9 @@ pub struct StageChangesRequest {
     /// For a store with OpenFGA's models: accept relationships that the latest model does not.
     #[prost(bool, tag = "7")]
     pub any_model: bool,
+    /// Write the updates at once, for grants whose order does not matter. Such calls ignore `sequence`, and may overlap and be repeated.
+    #[prost(bool, tag = "8")]
+    pub write_now: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StageChangesResponse {
@@ -3253,8 +3256,8 @@ pub mod job_service_client {
                 .insert(GrpcMethod::new("quorate.v1.JobService", "BeginJob"));
             codec.typed(self.inner.unary(codec.encoded(req), path, codec.erased()).await)
         }
-        /// Stages changes, and may end the job. A job without a call for 5 minutes is discarded. A write or deletion that names a
-        /// staged relationship drops its staged change, so the job undoes no revocation.
+        /// Stages changes, and may end the job. A job without a call for 5 minutes is discarded. Once the job has begun, it leaves out
+        /// every relationship that another write or deletion names, so the job undoes no revocation.
         pub async fn stage_changes(
             &mut self,
             request: impl tonic::IntoRequest<super::StageChangesRequest>,
@@ -3378,8 +3381,8 @@ pub mod job_service_server {
             tonic::Response<super::BeginJobResponse>,
             tonic::Status,
         >> + Send;
-        /// Stages changes, and may end the job. A job without a call for 5 minutes is discarded. A write or deletion that names a
-        /// staged relationship drops its staged change, so the job undoes no revocation.
+        /// Stages changes, and may end the job. A job without a call for 5 minutes is discarded. Once the job has begun, it leaves out
+        /// every relationship that another write or deletion names, so the job undoes no revocation.
         fn stage_changes(
             &self,
             request: tonic::Request<super::StageChangesRequest>,
@@ -13918,12 +13921,16 @@ pub struct CompleteStoreRequest {
     /// The store's name from now on.
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
-    /// The store that was copied, as GetStore returns it from the backup.
+    /// The store that was copied, as GetStore returns it from the backup. If its `state` is sealed, the store is sealed too.
     #[prost(message, optional, tag = "3")]
     pub original: ::core::option::Option<Store>,
     /// As in `CreateStoreRequest`. Not needed for a copy of the deleted store itself.
     #[prost(bool, tag = "4")]
     pub reuse_name: bool,
+    /// If `original` is deleted, the store gets the suspensions that were made in its deleted copies. The call fails if history
+    /// no longer has them, unless this is true.
+    #[prost(bool, tag = "5")]
+    pub without_later_suspensions: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CompleteStoreResponse {

@@ -3,7 +3,8 @@
 //! The copy is created as an incomplete store: one that can be filled, but has no name yet and answers no check.
 //!
 //! Invariant: the copy answers no check before it has all records of the original, the original's floors (minimum
-//! consistency levels), and the suspensions (blocked subjects) of both the restored time and the present.
+//! consistency levels), and the suspensions (blocked subjects) of both the restored time and the present. If the original was
+//! sealed when it was last seen, so is the copy.
 
 use std::path::PathBuf;
 
@@ -18,7 +19,7 @@ use quorate_service::StoreRecords;
 use quorate_wire::openfga::v1::ListStoresRequest;
 use quorate_wire::quorate::v1::{
     CompleteStoreRequest, CreateStoreRequest, DeleteStoreRequest, DeletedStoreCopy, GetStoreRequest,
-    ListBackupsRequest, ListSourcesRequest, SetStoreLimitRequest, Store,
+    ListBackupsRequest, ListSourcesRequest, SetStoreLimitRequest, Store, StoreState,
 };
 use serde_json::json;
 
@@ -53,7 +54,7 @@ pub(super) struct RestoreArgs {
     /// File with the private key, if the backup is encrypted
     #[arg(long, env = "QUORATE_DECRYPT_WITH", hide_env_values = true, value_name = "FILE")]
     decrypt_with: Option<PathBuf>,
-    /// Go on if the cluster no longer has the store and the backup ends before its deletion, so later suspensions are unknown
+    /// Go on if the cluster no longer has the store, and later suspensions in it or in a deleted copy of it are unknown
     #[arg(long)]
     without_later_suspensions: bool,
     /// Take the name of another deleted store although a key in the key file names it, and so reaches the new store
@@ -123,7 +124,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RestoreArgs) -> Resul
     let copy =
         cluster.write(async |node| node.stores().create_store(request.clone()).await).await?.store.unwrap_or_default();
     let filled = interrupt.unless_interrupted(fill(connection, &args, &original, &copy)).await;
-    let (relationships, unowned) = match filled.unwrap_or_else(|| Err(stopped(interrupt.exit()))) {
+    let Filled { relationships, unowned, newest } = match filled.unwrap_or_else(|| Err(stopped(interrupt.exit()))) {
         Ok(filled) => filled,
         Err(failure) => {
             let request = DeleteStoreRequest { store: copy.id.clone() };
@@ -136,8 +137,9 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RestoreArgs) -> Resul
     let request = CompleteStoreRequest {
         store: copy.id.clone(),
         name: name.clone(),
-        original: Some(original.store.clone()),
+        original: Some(Store { state: newest.state, move_peer: newest.move_peer.clone(), ..original.store.clone() }),
         reuse_name: args.reuse_name,
+        without_later_suspensions: args.without_later_suspensions,
     };
     // It can be repeated like a read.
     let completed =
@@ -147,6 +149,14 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RestoreArgs) -> Resul
         })?;
     report_restore(&original.connection.open(DEFAULT_TIMEOUT)?).await;
     note("no cluster key names the new store; create its keys with `quorate key create --cluster`");
+    let is_sealed = |store: &Store| store.state() == StoreState::Sealed;
+    let sealed = is_sealed(&newest) && find(&cluster, &copy.id).await?.as_ref().is_some_and(is_sealed);
+    if sealed {
+        note(format_args!(
+            "the new store is sealed, like the original; open it with `quorate store unseal {}`",
+            copy.id
+        ));
+    }
     if !unowned.is_empty() {
         note(format_args!(
             "warning: no connector keeps these relations current in the new store, not even their revocations: {}. Register \
@@ -162,6 +172,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RestoreArgs) -> Resul
         "relationships": relationships,
         "relations_without_source": unowned,
         "deleted_copies": deleted_copies,
+        "sealed": sealed,
         "zookie": completed.zookie,
     });
     let count = counted(relationships, "relationship", "relationships");
@@ -237,13 +248,21 @@ async fn copy_records(cluster: &ConnectionArgs, original: &Original, copy: &Stor
     read.map(|()| count).map_err(|why| Failure::new(format!("nothing was restored: the backup cannot be read: {why}")))
 }
 
-/// Returns the number of relationships, and the relations that belonged to sources.
+/// A copy that only lacks its name.
+struct Filled {
+    relationships: u64,
+    /// The relations that belonged to sources.
+    unowned: Vec<String>,
+    /// The original as it is today, or else as it was last seen in a backup.
+    newest: Store,
+}
+
 async fn fill(
     cluster: &ConnectionArgs,
     args: &RestoreArgs,
     original: &Original,
     copy: &Store,
-) -> Result<(u64, Vec<String>), Failure> {
+) -> Result<Filled, Failure> {
     let target = cluster.clone().in_store(reference(copy)?);
     copy_restrictions(&original.connection, &target, copy).await?;
     let relationships = copy_records(cluster, original, copy).await?;
@@ -258,10 +277,12 @@ async fn fill(
         running.read(async |node| node.stores().set_store_limit(request.clone()).await).await?;
     }
     let today = find(&running, &original.store.id).await?;
+    let mut newest = today.clone().unwrap_or_else(|| original.store.clone());
     if today.is_none() {
         // It is deleted. A backup that has the deletion knows who was suspended then.
         let unknown = match Original::open(cluster, args, reference(&original.store)?, Moment::LATEST).await {
             Ok(last) => {
+                newest = last.store.clone();
                 if !Mutant::RestoredStoreForgetsLast.is_on() {
                     copy_restrictions(&last.connection, &target, copy).await?;
                 }
@@ -298,7 +319,7 @@ async fn fill(
     if let Some(today) = today {
         copy_restrictions(&cluster.clone().in_store(reference(&today)?), &target, copy).await?;
     }
-    Ok((relationships, unowned))
+    Ok(Filled { relationships, unowned, newest })
 }
 
 #[cfg(test)]

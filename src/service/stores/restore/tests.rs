@@ -1,6 +1,7 @@
 //! Tests the restore of a store into a new one: every kind of record arrives.
 
-use quorate_core::model::{CaveatUse, CounterName, ModelUlid, RolloutBy, TupleFilter};
+use quorate_consistency::ViewSource;
+use quorate_core::model::{CaveatUse, CounterName, ModelUlid, ObjectRef, RolloutBy, StoreRecord, TupleFilter};
 
 use super::*;
 use crate::testing::{SCHEMA, TestNode, call, key};

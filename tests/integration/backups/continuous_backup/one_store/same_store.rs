@@ -1,5 +1,5 @@
 //! Tests that a restored store equals the original: names, ids, schema versions, attributes and limits come back, but
-//! the history does not. The restore warns about suspensions that only a deleted copy of the store had.
+//! the history does not. A seal comes back too, and so do the suspensions that were made in a deleted copy of the store.
 
 use std::fs;
 
@@ -150,7 +150,7 @@ async fn unreadable_attributes_schema_versions_the_rollout_and_the_limit_come_ba
         )
     };
     let original = content().await;
-    assert!(original.0.contains("level@int:=unknown") && original.0.lines().count() == 3, "{original:?}");
+    assert!(original.0.contains("level@int:=unknown") && original.0.lines().count() == 4, "{original:?}");
     assert_eq!(original.1.len(), 2, "{original:?}");
     let (restored, _) = site.delete_and_restore("acme").await;
     assert_eq!(content().await, original);
@@ -209,7 +209,7 @@ async fn queries_about_states_before_the_copy_was_complete_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_suspensions_of_a_deleted_copy_are_named_if_the_restore_lacks_them() {
+async fn the_suspensions_that_were_made_in_a_deleted_copy_and_the_seal_come_back() {
     let site = Site::of(Cluster::form(1).await);
     site.create_acme().await;
     site.done("subject suspend user:max --reason theft --store acme").await;
@@ -220,10 +220,25 @@ async fn the_suspensions_of_a_deleted_copy_are_named_if_the_restore_lacks_them()
     site.done("subject suspend user:tom --reason fraud --store acme").await;
     site.done("store delete acme --yes").await;
     let third = site.done(&site.restore_line("acme", &then)).await;
-    assert!(third.err.contains("1 suspension that the new store lacks: user:tom."), "{third:?}");
-    let copy = json!({ "id": second.json()["id"], "name": "acme", "suspensions": 1, "subjects": ["user:tom"] });
-    assert_eq!(third.json()["deleted_copies"], json!([copy]));
-    assert_eq!(viewers(&site.cluster, "acme").await, ["tom", "ann"]);
+    assert_eq!((&third.json()["deleted_copies"], &third.json()["sealed"]), (&json!([]), &json!(false)));
+    assert_eq!(viewers(&site.cluster, "acme").await, ["ann"]);
+    let suspended = site.fields("subject list --store acme", &["subject", "reason"]).await;
+    assert_eq!(json!(suspended), json!([["user:max", "theft"], ["user:tom", "fraud"]]));
+
+    let open = now().await;
+    site.done("store seal acme").await;
+    site.back_up().await;
+    let beside = site.done(&format!("{} --as beside", site.restore_line("acme", &open))).await;
+    site.done("store delete acme --yes").await;
+    site.back_up().await;
+    let instead = site.done(&site.restore_line("acme", &open)).await;
+    for (name, restored) in [("beside", beside), ("acme", instead)] {
+        assert!(restored.json()["sealed"] == true && restored.err.contains("store unseal"), "{restored:?}");
+        let stores = site.fields("store list", &["name", "state"]).await;
+        assert!(stores.contains(&vec![json!(name), json!("sealed")]), "{stores:?}");
+        site.done(&format!("store unseal {name}")).await;
+        assert_eq!(viewers(&site.cluster, name).await, ["ann"]);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -251,4 +266,11 @@ async fn a_deleted_copy_is_reported_under_any_name_and_after_its_history() {
         if second.err.contains("History no longer has the subjects") { Ok(()) } else { Err(second.err) }
     })
     .await;
+
+    // Without the original, that copy may have served in its place.
+    site.done("store delete acme --yes").await;
+    site.back_up().await;
+    let refused = ran(&site.cluster, &site.restore_line("acme", &then)).await;
+    assert!(refused.code == Some(1) && refused.err.contains("add --without-later-suspensions"), "{refused:?}");
+    site.done(&format!("{} --without-later-suspensions", site.restore_line("acme", &then))).await;
 }
