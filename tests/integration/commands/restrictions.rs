@@ -250,7 +250,7 @@ async fn the_error_of_a_cycle_names_no_object_of_another_type_to_a_limited_key()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_export_warns_of_the_restrictions_that_it_leaves_behind() {
+async fn an_export_warns_of_suspensions_and_keeps_a_value_unknown() {
     let (site, _) = Site::start(&[]).await;
     let schema = "use attributes\ndefinition user {\nattribute blocked: bool\nattribute regions: set<string>\n}";
     std::fs::write(site.path("flags.zed"), schema).unwrap();
@@ -265,10 +265,15 @@ async fn an_export_warns_of_the_restrictions_that_it_leaves_behind() {
     std::fs::write(site.path("hr.jsonl"), format!("{row}\n")).unwrap();
     site.done(&format!("connect run {} --source {} --once", site.path("hr.toml"), site.path("hr.jsonl"))).await;
     let warned = site.done("relationship export --all").await;
-    for warning in ["warning: subjects are suspended", "warning: user:tom#blocked has several values"] {
-        assert!(warned.err.contains(warning), "{warned:?}");
-    }
-    assert_eq!(warned.out.lines().count(), 4, "{warned:?}");
+    assert!(warned.err.contains("warning: subjects are suspended"), "{warned:?}");
+    assert_eq!(warned.out.lines().count(), 5, "{warned:?}");
+
+    std::fs::write(site.path("all.txt"), warned.out).unwrap();
+    site.done("store create copy").await;
+    site.done(&format!("schema write {} --store copy", site.path("flags.zed"))).await;
+    site.done(&format!("relationship import {} --store copy", site.path("all.txt"))).await;
+    let copied = site.done("relationship export --all --store copy").await;
+    assert_eq!(copied.out, format!("{}user:tom#blocked@bool:=unknown\n", plain.out));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -2,6 +2,8 @@
 //!
 //! On a terminal, it prints a table; otherwise one relationship per line, which `quorate relationship import` can read.
 
+mod unknown_values;
+
 use std::time::Duration;
 
 use futures::stream::{BoxStream, StreamExt as _, TryStreamExt as _};
@@ -21,7 +23,8 @@ use quorate_wire::authzed::v1::{
 };
 use tonic::Status;
 
-use super::export_warnings::ExportWarnings;
+use self::unknown_values::UnknownValues;
+use super::export_warnings::warn_of_suspensions;
 use super::filter::FilterArgs;
 
 const EXAMPLES: &str = "\
@@ -123,7 +126,7 @@ pub(super) async fn run(connection: &ConnectionArgs, mut args: ReadArgs) -> Resu
     let mut left = args.limit.unwrap_or(u64::MAX);
     let mut zookie = None;
     let mut count = 0u64;
-    let mut warnings = args.all.then(ExportWarnings::default);
+    let mut unknown = (args.all && args.limit.is_none()).then(UnknownValues::default);
     while left > 0 && !listing.output.is_abandoned() {
         let page = arriving(async {
             loop {
@@ -145,15 +148,22 @@ pub(super) async fn run(connection: &ConnectionArgs, mut args: ReadArgs) -> Resu
         let Some((at, relationships, after)) = page? else { break };
         (zookie, cursor) = (zookie.or(at), after);
         for relationship in relationships.into_iter().take(usize::try_from(left).unwrap_or(usize::MAX)) {
-            if let Some(warnings) = &mut warnings {
-                warnings.add(&relationship);
+            if let Some(unknown) = &mut unknown
+                && let Some(marker) = unknown.marker_before(Some(&relationship), &cluster).await
+            {
+                listing.add(RelationshipText::from_wire(marker))?;
             }
             listing.add(RelationshipText::from_wire(relationship))?;
             (count, left) = (count + 1, left - 1);
         }
     }
+    if let Some(unknown) = &mut unknown
+        && let Some(marker) = unknown.marker_before(None, &cluster).await
+    {
+        listing.add(RelationshipText::from_wire(marker))?;
+    }
     listing.finish()?;
-    if let Some(warnings) = warnings {
+    if args.all {
         let store = connection.open(DEFAULT_TIMEOUT)?;
         if Gates::contain(&store, Duration::ZERO, zookie.as_deref().unwrap_or_default()).await.unwrap_or_default() {
             return Err(Failure::new(
@@ -161,7 +171,7 @@ pub(super) async fn run(connection: &ConnectionArgs, mut args: ReadArgs) -> Resu
             )
             .hint("discard the output, and read a later state"));
         }
-        warnings.print(connection, &cluster).await;
+        warn_of_suspensions(connection, &cluster).await;
     }
     if let Some(zookie) = zookie {
         note(format_args!("zookie: {zookie}"));
