@@ -12,7 +12,10 @@ import static java.util.concurrent.TimeUnit.SECONDS;
 import com.authzed.api.v1.WatchRequest;
 import com.authzed.api.v1.WatchResponse;
 import com.authzed.api.v1.WatchServiceGrpc.WatchServiceBlockingStub;
+import com.google.protobuf.InvalidProtocolBufferException;
+import com.google.protobuf.Struct;
 import com.google.protobuf.UnknownFieldSet;
+import com.google.protobuf.Value;
 import io.grpc.*;
 import io.grpc.stub.AbstractBlockingStub;
 import io.grpc.stub.MetadataUtils;
@@ -202,11 +205,14 @@ public final class QuorateConnection {
         var checkpoints = UnknownFieldSet.newBuilder().addField(4, UnknownFieldSet.Field.newBuilder().addVarint(3).build()).build();
         var next = request.toBuilder().mergeUnknownFields(checkpoints);
         boolean canResume = true;
+        // With it, a node refuses to resume if the cluster was rolled back meanwhile.
+        String historyHash = "";
         // Null until a probe finds that the next message is waiting.
         Deadline messageDue = null;
         for (Deadline end = Deadline.after(1, MINUTES); ; ) {
             var accepted = new AtomicReference<Metadata>();
-            var capturing = stub.withInterceptors(MetadataUtils.newCaptureMetadataInterceptor(accepted, new AtomicReference<>()));
+            var capturing = stub.withInterceptors(header("x-quorate-watch-history-hash", historyHash),
+                    MetadataUtils.newCaptureMetadataInterceptor(accepted, new AtomicReference<>()));
             boolean hasToken = !next.getOptionalStartCursor().getToken().isEmpty();
             var watcher = hasToken ? capturing : capturing.withInterceptors(header("quorate-watch-snapshot", "true"));
             StatusRuntimeException failure;
@@ -236,7 +242,10 @@ public final class QuorateConnection {
                     messageDue = null;
                     handle.accept(response);
                     canResume = response.hasChangesThrough();
-                    if (canResume) next.setOptionalStartCursor(response.getChangesThrough());
+                    if (canResume) {
+                        next.setOptionalStartCursor(response.getChangesThrough());
+                        historyHash = historyHashOf(response);
+                    }
                 }
             }
             if (accepted.get() != null) end = Deadline.after(1, MINUTES);
@@ -255,6 +264,17 @@ public final class QuorateConnection {
                         + "which may be too large for the link or a proxy's timeout";
                 throw Status.UNAVAILABLE.withDescription(problem).withCause(failure).asRuntimeException();
             }
+        }
+    }
+
+    /** Reads the field full_revision_metadata by its number, since version 1.2.0 of SpiceDB's client lacks it. */
+    private static String historyHashOf(WatchResponse response) {
+        try {
+            var entries = UnknownFieldSet.parseFrom(response.toByteString()).getField(6).getLengthDelimitedList();
+            if (entries.size() < 3) return "";
+            return Struct.parseFrom(entries.get(2)).getFieldsOrDefault("history_hash", Value.getDefaultInstance()).getStringValue();
+        } catch (InvalidProtocolBufferException error) {
+            throw Status.INTERNAL.withDescription("the watch's message is malformed").withCause(error).asRuntimeException();
         }
     }
 

@@ -216,11 +216,13 @@ func CallWatch(ctx context.Context, client v1.WatchServiceClient, request *v1.Wa
 	canResume, lastOpen := true, time.Now()
 	var isSilent bool         // A node has accepted the last stream, but no message came.
 	var behindSince time.Time // When a probe found that the next message is waiting, or zero.
+	var historyHash string    // With it, a node refuses to resume if the cluster was rolled back meanwhile.
 
 	// follow reads one stream until it fails. A node that is cut off ends its streams with UNAVAILABLE.
 	follow := func() error {
 		attempt, cancel := context.WithCancel(ctx)
 		defer cancel()
+		attempt = metadata.AppendToOutgoingContext(attempt, "x-quorate-watch-history-hash", historyHash)
 		if request.OptionalStartCursor.GetToken() == "" {
 			attempt = metadata.AppendToOutgoingContext(attempt, "quorate-watch-snapshot", "true")
 		}
@@ -241,6 +243,10 @@ func CallWatch(ctx context.Context, client v1.WatchServiceClient, request *v1.Wa
 			}
 			isSilent, behindSince = false, time.Time{}
 			token := response.ChangesThrough.GetToken()
+			historyHash = ""
+			if entries := response.FullRevisionMetadata; len(entries) > 2 {
+				historyHash = entries[2].GetFields()["history_hash"].GetStringValue()
+			}
 			if err := handle(response); err != nil {
 				canResume = false
 				return err

@@ -7,6 +7,7 @@ call also has `types`, and `filters` with the resource type of each filter.
 import json
 import subprocess
 import time
+from collections.abc import Iterator
 from contextlib import ExitStack
 
 from calls import ANN, Store, next_updates
@@ -67,6 +68,23 @@ def a_watch_begins_with_a_whole_snapshot_or_raises(store: Store) -> None:
             client.watch().next(2)
     with raises("Refused", code="INVALID_ARGUMENT"):
         store.client.watch(after="nonsense").next(1)
+
+
+@with_each
+def a_watch_does_not_resume_in_another_history(store: Store) -> None:
+    def after_a_rollback(call: Call) -> Iterator[bytes]:
+        """To the node, the hash that the watch has followed is now that of another history."""
+        call.headers[:] = [(name, "0" * 16 if name.endswith("history-hash") and value else value) for name, value in call.headers]
+        return call.forward()
+
+    store.client.grant(*VIEWER)
+    with Relay(store.cluster.clients[0]) as relay:
+        relay.script("Watch", cut_after(2), then=after_a_rollback)
+        changes = store.connect(relay.port).watch()
+        assert next_updates(changes, 1) == ["touch note:1#viewer@user:ann"]
+        store.client.revoke(*VIEWER)
+        with raises("Refused", code="OUT_OF_RANGE"):
+            next_updates(changes, 1)
 
 
 @with_each
@@ -201,6 +219,7 @@ SCENARIOS: list[Scenario] = [
     the_first_call_waits_for_no_txt_record,
     only_a_list_has_health_checks_by_default,
     a_watch_begins_with_a_whole_snapshot_or_raises,
+    a_watch_does_not_resume_in_another_history,
     a_watch_ends_when_its_connection_is_closed,
     a_transaction_over_4_mib_arrives,
     a_watch_raises_after_a_minute_without_a_node_but_outlasts_an_idle_cluster,
