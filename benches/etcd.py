@@ -26,13 +26,13 @@ from tables import write_into
 
 MARK = "etcd"
 TUPLES, ETCD_KEYS, LOADED = 100_000, 20_000, 1_000_000
-# Title, and words for `quorate bench`. At a follower: of Quorate, and of etcd. Reads come first: after many writes, those of etcd
-# cost twice as much.
+# Title, and words for `quorate bench`. Reads come first: after many writes, those of etcd cost twice as much.
 ROWS = [
     ("a linearizable read, 1 client", "--workload flat --consistency full --clients 1"),
     ("a linearizable read, 64 clients", "--workload flat --consistency full"),
     ("a linearizable read at a follower, 64 clients", "--workload flat --consistency full"),
     ("a read of what the node has", "--workload flat"),
+    ("95% default reads and 5% writes, 64 clients", "--workload mix --writes 5 --consistency default"),
     ("a write, 1 client", "--workload write --clients 1"),
     ("a write, 64 clients", "--workload write --clients 64"),
     ("a write, 1,000 clients", "--workload write --clients 1000"),
@@ -44,11 +44,11 @@ Report = dict[str, Any]
 
 
 def bench(binary: str, system: Cluster | Etcd, words: str, at_follower: bool = False) -> Report:
-    """What the load generator reports."""
-    numbers = list(system.numbers)
-    if at_follower:
-        leader = all_healthy(system)
-        numbers = [next(number for number in system.numbers if number != leader)]
+    """What the load generator reports. In both systems the leader comes first, so it gets a single client, and as many of the
+    connections."""
+    leader = all_healthy(system)
+    followers = [number for number in system.numbers if number != leader]
+    numbers = followers[:1] if at_follower else [leader, *followers]
     command = [binary, "bench", "--json", "--timeout", "60s", "--warm-up", "500ms", *words.split()]
     command += ["--endpoint", ",".join(f"127.0.0.1:{system.clients[number]}" for number in numbers)]
     command += [word for pid in system.pids() for word in ("--pid", str(pid))]
@@ -109,7 +109,9 @@ def main() -> None:
     setting = (
         f"Measured on {platform.system()} {platform.machine()}, {os.cpu_count()} CPUs, with an fsync of {fsync:.2f} ms, "
         f"beside etcd {version}; {TUPLES} relationships and {ETCD_KEYS} keys. A round takes {arguments.seconds} s. "
-        f"{rounds.describe(arguments.rounds)} *At a follower*: all connections go to a node that does not lead."
+        f"{rounds.describe(arguments.rounds)} One client calls the leader, and more clients call all nodes. "
+        "*At a follower*: all connections go to a node that does not lead. In the row with 5% writes, 30% of Quorate's checks go "
+        "through four groups."
     )
     loading = f"Three nodes load {LOADED:,} relationships at {rate:,.0f} a second."
     found = "\n\n".join([textwrap.fill(setting, tables.WIDTH), tables.levels("Quorate", "etcd", rows), loading])
