@@ -11,9 +11,8 @@ pub fn fields(error: Error) -> Value {
         (ErrorKind::Unavailable | ErrorKind::DeadlineExceeded, _) => "Unavailable",
         (ErrorKind::Denied, _) => "Denied",
         (ErrorKind::NotEnforced, _) => "NotEnforced",
-        (ErrorKind::InvalidInput, _) | (ErrorKind::Refused, Some("INVALID_ARGUMENT" | "SCHEMA_PARSE_ERROR")) => {
-            "InvalidRequest"
-        }
+        (ErrorKind::InvalidInput, _)
+        | (ErrorKind::Refused, Some("INVALID_ARGUMENT" | "INVALID_FILTER" | "SCHEMA_PARSE_ERROR")) => "InvalidRequest",
         (ErrorKind::Refused, Some("INVALID_ZOOKIE")) => "ZookieRefused",
         (ErrorKind::Refused, Some("UNKNOWN_STORE")) => "NotFound",
         _ => "QuorateError",
