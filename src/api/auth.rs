@@ -208,10 +208,14 @@ impl RequireKey {
         Err(status)
     }
 
-    /// When the streams of an admitted request end; `None` for checks, which have none, and for a key that never changes.
+    /// When the streams of an admitted request end; `None` for a key that never changes, and for most checks, which have no stream.
     fn stream_end(&self, request: &Request<Body>, method: &Method) -> Option<StreamEnd> {
-        let called = request.extensions().get::<CallInfo>().filter(|_| method.checks.is_none())?;
-        if called.cluster_key.is_none() && !self.keyring.has_file() {
+        let called = request.extensions().get::<CallInfo>()?;
+        let may_end = match method.checks {
+            None => called.cluster_key.is_some() || self.keyring.has_file(),
+            Some(_) => may_outlast_its_key(request),
+        };
+        if !may_end {
             return None;
         }
         let CallInfo { cluster_key, token, bound: stores, points, binding, .. } = called.clone();
@@ -231,6 +235,11 @@ impl RequireKey {
     pub(crate) fn recorder(&self) -> &Recorder {
         &self.recorder
     }
+}
+
+/// Whether a client could hold back the body of a request until its cluster key is removed, and so ask about a later state.
+fn may_outlast_its_key(request: &Request<Body>) -> bool {
+    !request.body().is_end_stream() && request.extensions().get::<CallInfo>().is_some_and(|it| it.cluster_key.is_some())
 }
 
 /// The refusal of a request; that of a write says whether it may have had an effect.
@@ -266,6 +275,9 @@ impl Middleware<Body> for RequireKey {
             return Box::pin(std::future::ready(Ok(Status::unimplemented("").into_http())));
         }
         let end = method.and_then(|method| self.stream_end(&request, method));
+        // Apply refuses the change of a removed key, and the client must learn of one that was made.
+        let guards_first =
+            end.is_some() && write.is_none() && !admitted.client().is_change && may_outlast_its_key(&request);
         if let Some(StreamEnd { at_s, is_admitted }) = end.as_ref().filter(|_| is_stream) {
             let guarded = |body: Body| ExpiringBody::request(body, *at_s).while_admitted(Arc::clone(is_admitted));
             request = request.map(|body| Body::new(guarded(body)));
@@ -277,17 +289,17 @@ impl Middleware<Body> for RequireKey {
         if !request.body().is_end_stream() {
             request.extensions_mut().insert(admitted.clone());
         }
-        with_permit(sampling_cpu(call(request)), admitted, write, end)
+        with_permit(sampling_cpu(call(request)), admitted, write, end.map(|end| (end, guards_first)))
     }
 }
 
 /// Keeps the reserved places of a request until its answer has been sent. The error of a `write` gets its outcome, and a
-/// stream its `end`.
+/// stream its `end`, which says whether it also concerns the first message.
 fn with_permit<E: Send + 'static>(
     answer: impl Future<Output = Result<Response<Body>, E>> + Send + 'static,
     admitted: RequestPermit,
     write: Option<WriteCall>,
-    end: Option<StreamEnd>,
+    end: Option<(StreamEnd, bool)>,
 ) -> AnswerFuture<E> {
     Box::pin(async move {
         note_client(admitted.client().clone());
@@ -305,8 +317,11 @@ fn with_permit<E: Send + 'static>(
         if let Some(write) = write {
             write.explain_answer(response.headers_mut());
         }
-        if let Some(StreamEnd { at_s, is_admitted }) = end {
-            response = response.map(|body| Body::new(ExpiringBody::answer(body, at_s, ()).while_admitted(is_admitted)));
+        if let Some((StreamEnd { at_s, is_admitted }, guards_first)) = end {
+            response = response.map(|body| {
+                let body = ExpiringBody::answer(body, at_s, ()).while_admitted(is_admitted);
+                Body::new(if guards_first { body.including_first() } else { body })
+            });
         }
         let counted = move |frame: Frame<_>| frame.map_data(|bytes| admitted.count_until_sent(bytes));
         Ok(response.map(|body| Body::new(body.map_frame(counted))))

@@ -75,6 +75,11 @@ impl<T> ExpiringBody<T> {
         Self { is_admitted: Some(is_admitted), ..self }
     }
 
+    /// The same body, in which a first message that is ready at once is no exception.
+    pub fn including_first(self) -> Self {
+        Self { has_begun: true, ..self }
+    }
+
     fn reason_to_end(&self) -> Option<Status> {
         let admitted = self.is_admitted.as_ref().map_or(Admitted::Yes, |is_admitted| is_admitted());
         // An expired token is not admitted either, so the time is read last.

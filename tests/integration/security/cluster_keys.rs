@@ -4,6 +4,8 @@ use std::fs;
 use std::time::Duration;
 
 use serde_json::json;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 use tonic::Code;
 
 use crate::harness::wire::authzed::WatchRequest;
@@ -97,10 +99,26 @@ async fn a_service_creates_the_key_of_a_tenant_which_goes_with_its_store() {
     let listed = ran(&cluster, KEY, "key list --cluster --store acme --json").await.json();
     assert_eq!((&listed["stores"], &listed["created"]["key"]), (&json!(["acme"]), &json!("signup")), "{listed}");
     assert!(listed["last_used"].is_string(), "{listed}");
+    // A check whose headers are admitted before the removal, and whose body follows it.
+    let [resource, user] = ["document", "user"].map(|of| json!({ "objectType": of, "objectId": "a" }));
+    let check = json!({ "resource": resource, "permission": "view", "subject": { "object": user } });
+    assert_eq!(http(&cluster.nodes[0].gateway_address(), &service, "/v1/permissions/check", &check).0, 200);
+    let (check, mut answer) = (check.to_string(), String::new());
+    let head = format!(
+        "POST /v1/permissions/check HTTP/1.1\r\nhost: node\r\nauthorization: Bearer {service}\r\nconnection: close\r\n\
+         expect: 100-continue\r\ncontent-length: {}\r\n\r\n",
+        check.len()
+    );
+    let mut slow = TcpStream::connect(cluster.nodes[0].gateway_address()).await.expect("it listens");
+    slow.write_all(head.as_bytes()).await.expect("open");
+    slow.read_exact(&mut [0; "HTTP/1.1 100 Continue\r\n\r\n".len()]).await.expect("the body is asked for");
     assert_eq!(
         ran(&cluster, KEY, "key remove signup --cluster --json").await.json()["created_keys"],
         json!(["acme-app"])
     );
+    slow.write_all(check.as_bytes()).await.expect("open");
+    slow.read_to_string(&mut answer).await.expect("an answer");
+    assert!(answer.starts_with("HTTP/1.1 401"), "{answer}");
 
     for line in ["store delete acme --yes", "store create acme", "store create legacy", "store delete legacy --yes"] {
         done(&cluster, KEY, line).await;
