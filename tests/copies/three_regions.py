@@ -56,3 +56,12 @@ def run(folder: Path, binary: str) -> None:
 
         west.run("store promote default")
         assert (viewers(west, granted), viewers(west, revoked)) == ("abc", None)
+
+        # A relationship that the successor has moved is absent there too, and yet its deletion is lacking.
+        south.write(frozenset(), frozenset({Relationship("d0", "viewer", "carla")}))
+        north.run("store promote default")
+        north.insist("/v1/schema/write", {"schema": schema_text("wide")})
+        north.run("relationship move doc viewer --to guest")
+        south.run("store read-only default --max-silence off")
+        stopped = south.attempt(copy_from(north, "--replace --repeat-revocations --state moved.json"))
+        assert stopped.returncode == 1 and "may have moved to doc:d0#guest@user:carla" in stopped.stdout + stopped.stderr, stopped

@@ -112,7 +112,8 @@ impl Refill<'_> {
             );
             return unlisted(text, args).map(|()| Some(after.through));
         };
-        let mut lacking = changes.lacking_at(self.source, &theirs.schema, self.patience).await?;
+        let mut lacking =
+            changes.lacking_at((self.target, &own.schema), (self.source, &theirs.schema), self.patience).await?;
         if args.repeat_revocations {
             let revocations: Vec<_> = lacking.extract_if(.., |it| it.revocation.is_some()).collect();
             let count = counted(revocations.len() as u64, "revocation", "revocations");

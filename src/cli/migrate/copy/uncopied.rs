@@ -1,6 +1,7 @@
 //! Finds the changes of a former primary that its successor lacks, and repeats those that can only take access away.
 //!
-//! A change counts only if the successor's present state differs from its outcome: an operator may have repeated it by hand.
+//! A change counts only if the successor's present state differs from its outcome: an operator may have repeated it by hand. A
+//! relationship that the successor has moved to another relation is absent too, but its deletion was not repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -70,22 +71,31 @@ impl NetChanges {
         self.schema.get_or_insert((index, String::new())).1 = schema;
     }
 
-    /// The changes that `successor`, whose schema has this text, lacks, in their order.
+    /// The changes of the `former` primary that its successor lacks, in their order. Each side comes with the text of its schema.
     pub(super) async fn lacking_at(
         self,
-        successor: &Source,
-        schema_text: &str,
+        (former, former_text): (&Source, &str),
+        (successor, schema_text): (&Source, &str),
         patience: Duration,
     ) -> Result<Vec<UncopiedChange>, Failure> {
-        let schema = spicedb::parse(schema_text).map_err(|error| Failure::new(error.to_string()))?;
+        let parse = |text| spicedb::parse(text).map_err(|error| Failure::new(error.to_string()));
+        let (schema, former_schema) = (parse(schema_text)?, parse(former_text)?);
         let reads =
             stream::iter(self.relationships.keys().cloned()).map(|key| stored(successor, &schema, key, patience));
         let held: Vec<Option<Tuple>> = reads.buffered(MAX_CONCURRENT_READS).try_collect().await?;
+        let absent_from_both: Vec<(u64, TupleKey)> = (self.relationships.iter().zip(&held))
+            .filter(|((_, (_, wanted)), held)| wanted.is_none() && held.is_none())
+            .map(|((key, (index, _)), _)| (*index, key.clone()))
+            .collect();
+        let sides = ((former, &former_schema), (successor, &schema));
+        let moves = stream::iter(absent_from_both).map(|(index, key)| possible_move(sides, index, key, patience));
+        let moves: Vec<Option<UncopiedChange>> = moves.buffered(MAX_CONCURRENT_READS).try_collect().await?;
         let mut lacking: Vec<UncopiedChange> = {
             let graph = DependencyGraph::of(&schema);
             let pairs = self.relationships.into_iter().zip(held);
             pairs
                 .filter_map(|((key, (index, wanted)), held)| relationship_change(&graph, index, key, wanted, held))
+                .chain(moves.into_iter().flatten())
                 .collect()
         };
         if !self.suspensions.is_empty() {
@@ -127,15 +137,56 @@ async fn stored(side: &Source, schema: &Schema, key: TupleKey, patience: Duratio
         optional_subject_filter: (!is_attribute).then_some(subject_filter),
         ..RelationshipFilter::default()
     };
+    Ok(find(side, filter, patience).await?.into_iter().find(|it| it.key == key))
+}
+
+async fn find(side: &Source, filter: RelationshipFilter, patience: Duration) -> Result<Vec<Tuple>, Failure> {
     let mut budget = RetryBudget::new(patience);
     loop {
         match side.find(filter.clone(), 0).await {
-            Ok(found) => {
-                return Ok(found.into_iter().filter_map(|it| to_stored_tuple(it).ok()).find(|it| it.key == key));
-            }
+            Ok(found) => return Ok(found.into_iter().filter_map(|it| to_stored_tuple(it).ok()).collect()),
             Err(error) => budget.wait(error).await?,
         }
     }
+}
+
+/// A store with its schema.
+type Side<'a> = (&'a Source, &'a Schema);
+
+/// The deletion of `key`, if only the successor has another relationship between the same two objects. Whether that one took the
+/// place of `key`, as by `relationship move`, is for the operator to say.
+async fn possible_move(
+    (former, successor): (Side<'_>, Side<'_>),
+    index: u64,
+    key: TupleKey,
+    patience: Duration,
+) -> Result<Option<UncopiedChange>, Failure> {
+    let mut others = between(successor, &key, patience).await?;
+    if !others.is_empty() {
+        let known = between(former, &key, patience).await?;
+        others.retain(|other| known.iter().all(|it| it.key != other.key));
+    }
+    let text = |other: &Tuple| format!("delete {key}, which the source may have moved to {}", other.key);
+    Ok(others.first().map(|other| UncopiedChange { index, text: text(other), revocation: None }))
+}
+
+/// The relationships from the resource of `key` to the object of its subject.
+async fn between((side, schema): Side<'_>, key: &TupleKey, patience: Duration) -> Result<Vec<Tuple>, Failure> {
+    let (resource, subject) = (&key.resource, &key.subject.object);
+    if [resource, subject].iter().any(|object| !schema.definitions.contains_key(&object.object_type)) {
+        return Ok(Vec::new());
+    }
+    let filter = RelationshipFilter {
+        resource_type: resource.object_type.to_string(),
+        optional_resource_id: resource.object_id.to_string(),
+        optional_subject_filter: Some(SubjectFilter {
+            subject_type: subject.object_type.to_string(),
+            optional_subject_id: subject.object_id.to_string(),
+            optional_relation: None,
+        }),
+        ..RelationshipFilter::default()
+    };
+    find(side, filter, patience).await
 }
 
 /// What turns the relationship that the successor has `held` into the `wanted` one. Deleting a ban is no revocation, and neither
