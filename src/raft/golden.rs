@@ -291,7 +291,8 @@ fn jobs(golden: &mut Golden) {
     let early = EarlyRevocations { schema_revision: None, grants: [].into(), bans: [].into(), is_beside: true };
     let (schema_revision, times) = (Some(Revision::new(5)), vec![Some(TimestampMs(77))]);
     let part = JobPart { continues: true, early: Some(early) };
-    let stage = StageUpdates { job: 9, sequence: 2, schema_revision, updates: Vec::new(), times, part };
+    let stage =
+        StageUpdates { job: 9, sequence: 2, schema_revision, updates: Vec::new(), times, part, write_now: true };
     let next = Some(JobStage::GatedRestrictions.into());
     let step = PublishStep { job: 9, source: None, version: 3, keys: Vec::new(), next, gated: Vec::new() };
     for (name, change) in [("stage_job", JobChange::Stage(stage)), ("publish_job", JobChange::Publish(step))] {

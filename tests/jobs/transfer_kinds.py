@@ -129,8 +129,8 @@ def revocation_during_import(transfer: Transfer) -> None:
     with subprocess.Popen(command, env=side.environment, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, text=True) as client:
         assert client.stdin
         print(*fillers[0], *sorted(revoked), *fillers[1], sep="\n", file=client.stdin, flush=True)
-        # The job begins with one log entry, and has both lines after two more.
-        wait_for("the import has staged three batches", lambda: side.figures(0)["quorate_entries_applied_total"] >= applied + 4, PATIENCE)
+        # Each of the two jobs begins with a log entry, and both lines are read after two more.
+        wait_for("the import has staged three batches", lambda: side.figures(0)["quorate_entries_applied_total"] >= applied + 5, PATIENCE)
         assert store.stored() == revoked
         store.change(frozenset(), revoked)
         client.stdin.close()
@@ -139,11 +139,11 @@ def revocation_during_import(transfer: Transfer) -> None:
 
 
 def revocation_before_staging(transfer: Transfer, last_lines: list[str]) -> None:
-    """Nor does it undo a revocation of a line that it has not staged yet. But it keeps its bans, and renews what has expired."""
+    """Nor does it undo a revocation of a line that it has not staged yet. But it keeps its other bans, and renews what has expired."""
     side = transfer.target
     store = side.new_store("use expiration\n" + SCHEMA.replace(": user |", ": user | user with expiration |"))
-    grant, member, ban, expiring = "doc:a#reader@user:a", "team:a#member@user:a", "doc:a#banned@user:a", "doc:b#reader@user:a"
-    store.change(frozenset([grant, member, ban]))
+    grant, member, expiring = "doc:a#reader@user:a", "team:a#member@user:a", "doc:b#reader@user:a"
+    store.change(frozenset([grant, member]))
     store.command("relationship", "write", f"{expiring}[expiration:2001-01-01T00:00:00Z]")
     # More than a pipe holds, so the import has begun once they are sent.
     fillers = [f"doc:{'x' * 1000}{number}#reader@user:b" for number in range(4)] * 100
@@ -151,10 +151,26 @@ def revocation_before_staging(transfer: Transfer, last_lines: list[str]) -> None
     with subprocess.Popen(command, env=side.environment, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, text=True) as client:
         assert client.stdin
         print(grant, *fillers, sep="\n", file=client.stdin, flush=True)
-        store.change(frozenset(), frozenset([grant, member, ban, expiring]))
+        store.change(frozenset(), frozenset([grant, member]))
         client.communicate("\n".join([expiring, *last_lines]), PATIENCE)
         assert client.returncode == 0
     assert store.stored() == frozenset([*fillers, expiring, *last_lines]) - {member}
+
+
+def deleted_user_during_import(transfer: Transfer) -> None:
+    """Deleting a user drops her staged ban, and so must drop the grants that the import reads or writes later."""
+    side, store = transfer.target, transfer.target.new_store(SCHEMA)
+    bans = [f"doc:{number}#banned@user:b" for number in range(9)]
+    applied = side.figures(0)["quorate_entries_applied_total"]
+    command = [side.binary, "relationship", "import", "-", "--format=lines", "--json", f"--store={store.id}", f"--endpoint={side.address}"]
+    with subprocess.Popen(command, env=side.environment, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, text=True) as client:
+        assert client.stdin
+        print("doc:a#banned@user:a", *bans, sep="\n", file=client.stdin, flush=True)
+        wait_for("the import has staged the ban", lambda: side.figures(0)["quorate_entries_applied_total"] >= applied + 3, PATIENCE)
+        store.command("relationship", "delete-object", "user:a")
+        client.communicate("doc:a#reader@user:a\nteam:a#member@user:a\ndoc:a#reader@user:b", PATIENCE)
+        assert client.returncode == 0
+    assert store.stored() == frozenset([*bans, "doc:a#reader@user:b"])
 
 
 def deletion_by_several_filters(transfer: Transfer) -> None:

@@ -28,6 +28,7 @@ RANDOM: dict[str, Kind] = {
 }
 FIXED: dict[str, Kind] = {
     "revocation": kinds.revocation_during_import,
+    "deleted-user": kinds.deleted_user_during_import,
     "revocation-of-held-line": partial(kinds.revocation_before_staging, last_lines=[]),
     "revocation-of-unread-line": partial(kinds.revocation_before_staging, last_lines=["team:a#member@user:a", "doc:a#banned@user:a"]),
     "model-to-openfga": partial(kinds.openfga_models, is_export=True, follows=False),

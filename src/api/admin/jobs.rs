@@ -66,14 +66,23 @@ impl JobService for Handlers {
         let call = call(&self.services, &request).await?;
         idempotency_key(request.metadata())?;
         let binding = binding(&request)?;
-        let wire::StageChangesRequest { job, sequence, updates, revoke_early, ends, written_at, any_model } =
+        let wire::StageChangesRequest { job, sequence, updates, revoke_early, ends, written_at, any_model, write_now } =
             request.into_inner();
         let updates = convert::to_updates(call.language, updates).map_err(to_status)?;
         let write = WriteTuples { updates, ..WriteTuples::default() };
         note_request(|| summary::write(&write));
         binding.require_tuples(write.updates.iter().map(|it| &it.tuple.key)).map_err(to_status)?;
         let written_at = written_at.into_iter().map(to_time).collect();
-        let stage = StageChanges { job, sequence, updates: write.updates, revoke_early, ends, written_at, any_model };
+        let stage = StageChanges {
+            job,
+            sequence,
+            updates: write.updates,
+            revoke_early,
+            ends,
+            written_at,
+            any_model,
+            write_now,
+        };
         let job = self.services.jobs.stage(call, stage).await.map_err(to_status)?;
         Ok(Response::new(wire::StageChangesResponse { job: Some(from_job(job)) }))
     }

@@ -7,7 +7,7 @@ use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::{Connection, ConnectionArgs, NodeClient};
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::idempotency_key::WriteKey;
-use quorate_cli_common::job::{Job, StoreOrder, delete_in_order, has_jobs};
+use quorate_cli_common::job::{Job, LoadJobs, StoreOrder, delete_in_order, has_jobs};
 use quorate_cli_common::output::progress;
 use quorate_convert::{Zookie, to_json_text};
 use quorate_core::model::{Author, limits};
@@ -165,8 +165,12 @@ impl Destination {
         Ok(zookie)
     }
 
-    pub(super) fn job(&self) -> Job {
+    fn job(&self) -> Job {
         Job::new(&self.cluster, self.retry_timeout)
+    }
+
+    pub(super) fn load_jobs(&self) -> LoadJobs {
+        LoadJobs::new(&self.cluster, self.retry_timeout)
     }
 
     /// Whether the store answers queries while it is written, or may.

@@ -98,36 +98,40 @@ pub(super) async fn run(connection: &ConnectionArgs, args: FromBackupArgs) -> Re
     let mut retries = 0;
     let mut ended = None;
     let bar = progress(Some(size));
-    while ended.is_none() || !on_their_way.is_empty() {
-        tokio::select! {
-            biased;
-            () = interrupt.asked() => {
-                bar.finish_and_clear();
-                let stopped = format!("stopped after {} relationships were written", done - args.skip.min(done));
-                return Err(with_resume_hint(Failure::with_exit(interrupt.exit(), stopped), done));
-            }
-            Some(written) = on_their_way.next() => match written {
-                Ok((batch, token, repeated)) => {
-                    let Batch { last, bytes, .. } = batch;
-                    (done, retries) = (last, retries + repeated);
-                    if !String::is_empty(&token) {
-                        zookie = token;
-                    }
-                    bar.set_position(bytes);
-                    bar.set_message(format!("{done} relationships"));
-                }
-                Err(failure) => {
+    let pass = async {
+        while ended.is_none() || !on_their_way.is_empty() {
+            tokio::select! {
+                biased;
+                () = interrupt.asked() => {
                     bar.finish_and_clear();
-                    return Err(with_resume_hint(failure, done));
+                    let stopped = format!("stopped after {} relationships were written", done - args.skip.min(done));
+                    return Err(with_resume_hint(Failure::with_exit(interrupt.exit(), stopped), done));
                 }
-            },
-            batch = batches.recv(), if ended.is_none() && on_their_way.len() < IN_FLIGHT => match batch {
-                Some(Ok(batch)) => on_their_way.push_back(write(&destination, first.as_ref(), batch)),
-                Some(Err(error)) => ended = Some(Err(error)),
-                None => ended = Some(Ok(())),
-            },
+                Some(written) = on_their_way.next() => match written {
+                    Ok((batch, token, repeated)) => {
+                        let Batch { last, bytes, .. } = batch;
+                        (done, retries) = (last, retries + repeated);
+                        if !String::is_empty(&token) {
+                            zookie = token;
+                        }
+                        bar.set_position(bytes);
+                        bar.set_message(format!("{done} relationships"));
+                    }
+                    Err(failure) => {
+                        bar.finish_and_clear();
+                        return Err(with_resume_hint(failure, done));
+                    }
+                },
+                batch = batches.recv(), if ended.is_none() && on_their_way.len() < IN_FLIGHT => match batch {
+                    Some(Ok(batch)) => on_their_way.push_back(write(&destination, first.as_ref(), batch)),
+                    Some(Err(error)) => ended = Some(Err(error)),
+                    None => ended = Some(Ok(())),
+                },
+            }
         }
-    }
+        Ok(())
+    };
+    RestrictionsFirst::second_pass(first.as_ref(), Box::pin(pass)).await?;
     bar.finish_and_clear();
     if let Some(Err(error)) = ended {
         return Err(with_resume_hint(Failure::usage(format!("{}: {error}", args.file.display())), done));
@@ -280,7 +284,10 @@ async fn write(
     let mut zookie = String::new();
     let left = batch.relationships.iter().filter(|relationship| first.is_none_or(|first| !first.has(relationship)));
     for request in changes(left.map(touch).collect()) {
-        zookie = destination.write(&WriteKey::random(), &request, &mut retries).await?;
+        zookie = match first {
+            Some(first) => first.write_grants(request.updates).await?,
+            None => destination.write(&WriteKey::random(), &request, &mut retries).await?,
+        };
     }
     Ok((batch, zookie, retries))
 }

@@ -67,47 +67,51 @@ pub(super) async fn copy(
     let mut on_their_way = FuturesOrdered::new();
     let mut ended = false;
     let bar = progress(source.size);
-    while !(ended && on_their_way.is_empty()) {
-        tokio::select! {
-            biased;
-            () = interrupt.asked() => {
-                bar.finish_and_clear();
-                file.save(saved)?;
-                return Err(Failure::with_exit(interrupt.exit(), format!("stopped after {} relationships", saved.copied))
-                    .hint("repeat the command to continue"));
-            }
-            Some(written) = on_their_way.next() => {
-                let written: Result<(Page, u64), Failure> = written;
-                let (Page { relationships, position }, retries) = match written {
-                    Ok(written) => written,
-                    Err(failure) => {
-                        bar.finish_and_clear();
-                        file.save(saved)?;
-                        let failure = failure.and(format_args!("at least {} relationships are copied", saved.copied));
-                        return Err(failure.hint("repeat the command to continue"));
-                    }
-                };
-                let count = relationships.len() as u64;
-                saved.position = Some(position);
-                saved.copied += count;
-                copied.relationships += count;
-                copied.retries += retries;
-                file.note(saved)?;
-                let rate = copied.relationships as f64 / started.elapsed().as_secs_f64().max(0.001);
-                bar.set_position(saved.copied);
-                bar.set_message(format!("{} relationships copied, {rate:.0}/s", saved.copied));
-            }
-            page = pages.recv(), if !ended && on_their_way.len() < IN_FLIGHT => match page {
-                None => ended = true,
-                Some(Ok(page)) => on_their_way.push_back(write(destination, &attributes, first.as_ref(), copy_id.clone(), page)),
-                Some(Err(error)) => {
+    let pass = async {
+        while !(ended && on_their_way.is_empty()) {
+            tokio::select! {
+                biased;
+                () = interrupt.asked() => {
                     bar.finish_and_clear();
                     file.save(saved)?;
-                    return Err(problem(&saved.source, error));
+                    return Err(Failure::with_exit(interrupt.exit(), format!("stopped after {} relationships", saved.copied))
+                        .hint("repeat the command to continue"));
                 }
-            },
+                Some(written) = on_their_way.next() => {
+                    let written: Result<(Page, u64), Failure> = written;
+                    let (Page { relationships, position }, retries) = match written {
+                        Ok(written) => written,
+                        Err(failure) => {
+                            bar.finish_and_clear();
+                            file.save(saved)?;
+                            let failure = failure.and(format_args!("at least {} relationships are copied", saved.copied));
+                            return Err(failure.hint("repeat the command to continue"));
+                        }
+                    };
+                    let count = relationships.len() as u64;
+                    saved.position = Some(position);
+                    saved.copied += count;
+                    copied.relationships += count;
+                    copied.retries += retries;
+                    file.note(saved)?;
+                    let rate = copied.relationships as f64 / started.elapsed().as_secs_f64().max(0.001);
+                    bar.set_position(saved.copied);
+                    bar.set_message(format!("{} relationships copied, {rate:.0}/s", saved.copied));
+                }
+                page = pages.recv(), if !ended && on_their_way.len() < IN_FLIGHT => match page {
+                    None => ended = true,
+                    Some(Ok(page)) => on_their_way.push_back(write(destination, &attributes, first.as_ref(), copy_id.clone(), page)),
+                    Some(Err(error)) => {
+                        bar.finish_and_clear();
+                        file.save(saved)?;
+                        return Err(problem(&saved.source, error));
+                    }
+                },
+            }
         }
-    }
+        Ok(())
+    };
+    RestrictionsFirst::second_pass(first.as_ref(), Box::pin(pass)).await?;
     bar.finish_and_clear();
     saved.through = Some(saved.start.clone());
     saved.position = None;
@@ -128,6 +132,10 @@ async fn write(
     let mut relationships = attributes.resolve_page(page.relationships.clone()).await?;
     relationships.retain(|relationship| first.is_none_or(|first| !first.has(relationship)));
     for request in touches(relationships) {
+        if let Some(first) = first {
+            first.write_grants(request.updates).await?;
+            continue;
+        }
         let key = WriteKey::from_parts(&[b"copy", copy_id.as_bytes(), &prost::Message::encode_to_vec(&request)]);
         destination.write(&key, &request, &mut retries).await?;
     }

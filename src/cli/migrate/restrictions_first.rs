@@ -4,7 +4,7 @@
 use indicatif::ProgressBar;
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::interrupt::Interrupt;
-use quorate_cli_common::job::{Job, StoreOrder};
+use quorate_cli_common::job::{LoadJobs, StoreOrder};
 use quorate_cli_common::output::progress;
 use quorate_wire::authzed::v1::Relationship;
 use quorate_wire::authzed::v1::RelationshipUpdate;
@@ -17,7 +17,7 @@ pub(super) struct RestrictionsFirst {
     order: StoreOrder,
     /// Whether the store has relationships, which a caveat or an expiration of the input may narrow.
     is_in_use: bool,
-    job: Job,
+    jobs: LoadJobs,
     bar: ProgressBar,
 }
 
@@ -27,7 +27,7 @@ impl RestrictionsFirst {
         let Some(order) = destination.needed_order().await? else { return Ok(None) };
         let is_in_use = destination.content().await?.1.is_some();
         let is_needed = is_in_use || order.may_match_restriction(&Default::default());
-        Ok(is_needed.then(|| Self { order, is_in_use, job: destination.job(), bar: progress(None) }))
+        Ok(is_needed.then(|| Self { order, is_in_use, jobs: destination.load_jobs(), bar: progress(None) }))
     }
 
     /// Whether the first pass writes the relationship.
@@ -39,7 +39,7 @@ impl RestrictionsFirst {
 
     /// Waits for more input, however long that takes.
     pub(super) async fn while_waiting<T>(&self, input: impl Future<Output = T>) -> Result<T, Failure> {
-        Ok(self.job.while_waiting(input).await?)
+        Ok(self.jobs.restrictions().while_waiting(input).await?)
     }
 
     /// Stages those of `relationships` that belong to the first pass.
@@ -48,28 +48,46 @@ impl RestrictionsFirst {
         self.bar.set_message(format!("staging the restrictions among {} relationships", self.bar.position()));
         let touch = |it| RelationshipUpdate { operation: Operation::Touch.into(), relationship: Some(it) };
         for part in changes(relationships.into_iter().filter(|it| self.has(it)).map(touch).collect()) {
-            self.job.stage(part.updates).await?;
+            self.jobs.restrictions().stage(part.updates).await?;
         }
         Ok(())
     }
 
-    /// Publishes what `staging` stages, unless that fails. Returns the zookie, which is empty if nothing was staged.
+    /// Writes a part of the second pass, and returns the zookie.
+    pub(super) async fn write_grants(&self, updates: Vec<RelationshipUpdate>) -> Result<String, Failure> {
+        Ok(self.jobs.write_grants(updates).await?)
+    }
+
+    /// Runs the second pass of `first`, or the only one, and ends the jobs.
+    pub(super) async fn second_pass(
+        first: Option<&Self>,
+        pass: impl Future<Output = Result<(), Failure>>,
+    ) -> Result<(), Failure> {
+        let Some(Self { jobs, .. }) = first else { return pass.await };
+        let ended = jobs.while_loading(pass).await;
+        jobs.close().await;
+        ended?
+    }
+
+    /// Publishes what `staging` stages, unless that fails. Returns the zookie.
     pub(super) async fn publish_after(
         &self,
         staging: impl Future<Output = Result<(), Failure>>,
         interrupt: &mut Interrupt,
     ) -> Result<String, Failure> {
         let publish = async {
+            self.jobs.begin().await?;
             staging.await?;
-            Ok::<_, Failure>(self.job.publish(&self.bar).await?)
+            Ok::<_, Failure>(self.jobs.restrictions().publish(&self.bar).await?)
         };
+        let publish = Box::pin(async { self.jobs.while_loading(publish).await? });
         let published = interrupt.unless_interrupted(publish).await;
         self.bar.finish_and_clear();
         let stopped = || Failure::with_exit(interrupt.exit(), "stopped").hint("repeat the command to continue");
         match published.unwrap_or_else(|| Err(stopped())) {
             Ok(published) => Ok(published.map(|published| published.zookie).unwrap_or_default()),
             Err(failure) => {
-                self.job.abandon().await;
+                self.jobs.close().await;
                 Err(failure.and("this run has written no grant"))
             }
         }

@@ -57,7 +57,7 @@ pub struct JobStatus {
     pub published: u64,
     /// Whether dependent queries fail now.
     pub fails_queries: bool,
-    /// The first state with all of it, once it is published.
+    /// The first state with all of it, once it is published. After a call that writes at once: the state with its updates.
     pub zookie: Option<Zookie>,
     /// A state with nothing of it.
     pub zookie_before: Zookie,
@@ -85,6 +85,8 @@ pub struct StageChanges {
     pub written_at: Vec<Option<TimestampMs>>,
     /// In a store with models: whether the latest model need not accept the updates.
     pub any_model: bool,
+    /// Whether the updates are written at once. Such a call has no sequence number.
+    pub write_now: bool,
 }
 
 /// Stages and publishes jobs.
@@ -115,7 +117,7 @@ impl JobService {
     pub fn stage(&self, call: Call, request: StageChanges) -> BoxFuture<'_, Result<JobStatus, Error>> {
         Box::pin(async move {
             check_shape(call.language, &request)?;
-            let StageChanges { job, sequence, updates, revoke_early, ends, written_at, any_model } = request;
+            let StageChanges { job, sequence, updates, revoke_early, ends, written_at, any_model, write_now } = request;
             let write = Arc::new(WriteTuples { updates, ..WriteTuples::default() });
             let mut requirement = Requirement::MinimizeLatency;
             for _ in 0..ATTEMPTS {
@@ -135,10 +137,15 @@ impl JobService {
                     early = Some(self.early_revocations(call, relations, false).await?);
                 }
                 let part = JobPart { continues: !ends, early };
-                let stage = StageUpdates { job, sequence, schema_revision, updates, times: written_at.clone(), part };
+                let times = written_at.clone();
+                let stage = StageUpdates { job, sequence, schema_revision, updates, times, part, write_now };
                 let refusal = match self.propose(call, JobChange::Stage(stage)).await {
+                    Ok((at, None)) if write_now && !ends => {
+                        let zookie = Some(self.backend.zookie(call.store, at)?);
+                        return Ok(JobStatus { zookie, ..self.status(call.store, job)? });
+                    }
                     Ok((_, refusal)) => refusal,
-                    Err(error) if !is_lack_of_space(&error) => return Err(error),
+                    Err(error) if write_now || !is_lack_of_space(&error) => return Err(error),
                     // An earlier attempt may have used up the space. After a refusal, the client would give this number to its
                     // next changes, which would then count as a repetition.
                     Err(error) => {

@@ -70,7 +70,8 @@ impl Site {
     /// Ends a job after its first call, and publishes nothing.
     fn end(&self, job: u64) {
         let part = JobPart::default();
-        let end = StageUpdates { job, sequence: 1, schema_revision: None, updates: vec![], times: vec![], part };
+        let (updates, times) = Default::default();
+        let end = StageUpdates { job, sequence: 1, schema_revision: None, updates, times, part, write_now: false };
         let ended = self.node.apply(ChangeJob { store: STORE, change: JobChange::Stage(end) }.into());
         assert_eq!(ended.outcome.refusal(), None);
     }
@@ -207,6 +208,33 @@ async fn writes_and_deletions_are_not_undone_by_a_job() {
     site.services.jobs.stage(call(), repeated).await.expect("a repetition");
     site.publish(job);
     assert_eq!(site.stored().await, ["doc:a#level@int:3", "doc:d#viewer@user:d"]);
+}
+
+#[tokio::test]
+async fn a_job_leaves_out_what_others_named_before_it_was_sent() {
+    let lines = [
+        "+doc:a#viewer@user:a",
+        "+doc:a#viewer@user:b",
+        "-doc:a#banned@user:c",
+        "+doc:a#level@int:2",
+        "+doc:d#viewer@user:d",
+    ];
+    for write_now in [false, true] {
+        let site = Site::with(&[]).await;
+        let jobs = &site.services.jobs;
+        let job = site.staged(&["+doc:a#banned@user:b"]).await;
+        site.write(&["-doc:a#viewer@user:a", "+doc:a#banned@user:c", "+doc:a#level@int:3"]).await;
+        let object = ObjectRef::new("user", "b").expect("valid");
+        site.node.apply(DeleteObject { store: STORE, object, limit: 9, request: None }.into());
+        let late = StageChanges { job, sequence: 1, updates: updates(&lines), write_now, ..Default::default() };
+        let zookie = jobs.stage(call(), late).await.expect("valid").zookie;
+        assert_eq!(zookie.map(|it| it.revision), write_now.then(|| site.node.applied()));
+        assert_eq!(site.stored().await.contains(&"doc:d#viewer@user:d".to_owned()), write_now);
+
+        let end = StageChanges { job, sequence: if write_now { 1 } else { 2 }, ends: true, ..Default::default() };
+        assert_eq!(jobs.stage(call(), end).await.expect("in order").phase, JobPhase::Published);
+        assert_eq!(site.stored().await, ["doc:a#banned@user:c", "doc:a#level@int:3", "doc:d#viewer@user:d"]);
+    }
 }
 
 #[tokio::test]

@@ -89,6 +89,9 @@ pub struct StageUpdates {
     /// When each update was made in another system, as far as that is known.
     pub times: Vec<Option<TimestampMs>>,
     pub part: JobPart,
+    /// Whether the updates are written at once. `sequence` is then ignored: a repetition cannot undo a later write or deletion,
+    /// since the job leaves out what those name.
+    pub write_now: bool,
 }
 
 /// One entry of a publication. Apply has no compiled schema, so the proposer names the changes.

@@ -71,14 +71,14 @@ pub struct Published {
 
 /// A job that the cluster has begun.
 #[derive(Clone)]
-struct OpenJob {
+pub(super) struct OpenJob {
     id: u64,
     sequence: u64,
     last_call: Instant,
     zookie_before: String,
 }
 
-/// A job, which begins with its first change. Its calls must not overlap.
+/// A job, which begins with its first change. Its calls must not overlap, unless they write at once.
 pub struct Job {
     cluster: Connection,
     patience: Duration,
@@ -156,18 +156,32 @@ impl Job {
         skipped
     }
 
-    /// Keeps the job from being discarded until `work`, which must make no call of the job, is done.
+    /// Writes the updates of one call at once, without those that others have named since the job began. Returns the zookie.
+    pub(super) async fn write_now(&self, updates: Vec<RelationshipUpdate>) -> Result<String, CallError> {
+        let job = self.begin().await?.id;
+        let request = StageChangesRequest { job, updates, write_now: true, ..Default::default() };
+        let written =
+            repeat(&self.cluster, self.patience, async |node| node.jobs().stage_changes(request.clone()).await);
+        let job = unless_discarded(written.await?.job)?;
+        if let Some(open) = &mut *self.open.lock() {
+            open.last_call = Instant::now();
+        }
+        Ok(job.zookie)
+    }
+
+    /// Keeps the job from being discarded until `work`, which must not end the job, is done.
     pub async fn while_waiting<T>(&self, work: impl Future<Output = T>) -> Result<T, CallError> {
         let mut work = pin!(work);
         loop {
-            let due = self.open.lock().as_ref().map(|open| open.last_call + KEEP_ALIVE);
-            let Some(due) = due else { return Ok(work.await) };
+            let due = self.open.lock().as_ref().map_or_else(Instant::now, |open| open.last_call) + KEEP_ALIVE;
             if Instant::now() < due
                 && let Ok(done) = tokio::time::timeout_at(due, &mut work).await
             {
                 return Ok(done);
             }
-            self.send(StageChangesRequest::default()).await?;
+            if self.has_begun() {
+                self.write_now(Vec::new()).await?;
+            }
         }
     }
 
@@ -198,11 +212,7 @@ impl Job {
     }
 
     async fn send(&self, request: StageChangesRequest) -> Result<wire::Job, CallError> {
-        let open = self.open.lock().clone();
-        let open = match open {
-            Some(open) => open,
-            None => self.begin().await?,
-        };
+        let open = self.begin().await?;
         let request = StageChangesRequest { job: open.id, sequence: open.sequence, ..request };
         let staged =
             repeat(&self.cluster, self.patience, async |node| node.jobs().stage_changes(request.clone()).await);
@@ -211,7 +221,11 @@ impl Job {
         Ok(job)
     }
 
-    async fn begin(&self) -> Result<OpenJob, CallError> {
+    /// Begins the job, unless it has begun.
+    pub(super) async fn begin(&self) -> Result<OpenJob, CallError> {
+        if let Some(open) = self.open.lock().clone() {
+            return Ok(open);
+        }
         let request = BeginJobRequest { metadata_json: self.metadata_json.clone() };
         let begun = repeat(&self.cluster, self.patience, async |node| node.jobs().begin_job(request.clone()).await);
         let job = unless_discarded(begun.await?.job)?;

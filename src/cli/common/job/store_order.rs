@@ -1,6 +1,6 @@
 //! What the schemas of a store say about the order of its changes, and so which changes need no job.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_core::model::{Language, TypeRelation};
@@ -21,12 +21,9 @@ pub const MODELS_IN_USE: usize = 8;
 /// counts as one that restricts.
 #[derive(Debug, Default)]
 pub struct StoreOrder {
-    /// The active schema, and the zookie of the state in which it was read.
-    active: Option<(Schema, String)>,
+    active: Option<Schema>,
     /// Whether each relation may restrict, by its type and name.
     restricts: BTreeMap<String, BTreeMap<String, bool>>,
-    /// The relations of the active schema, apart from those that can only take access away.
-    granting: BTreeSet<TypeRelation>,
     /// Whether a relationship can have a caveat or an expiration.
     has_qualifiers: bool,
     /// Whether the store has OpenFGA's models, and so can have relationships that its schema does not accept.
@@ -36,11 +33,11 @@ pub struct StoreOrder {
 impl StoreOrder {
     pub async fn read(cluster: &Connection, patience: Duration) -> Result<Self, CallError> {
         match read_versions(cluster, patience).await {
-            Ok((texts, zookie)) => {
+            Ok(texts) => {
                 let parsed: Result<Vec<_>, _> = texts.iter().map(|text| store_schema::parse(text)).collect();
                 let Ok(parsed) = parsed else { return Ok(Self::default()) };
                 let has_models = parsed.iter().any(|(language, _)| *language == Language::Openfga);
-                Ok(Self { has_models, ..Self::of(parsed.into_iter().map(|(_, schema)| schema).collect(), zookie) })
+                Ok(Self { has_models, ..Self::of(parsed.into_iter().map(|(_, schema)| schema).collect()) })
             }
             Err(error) if error.is_transient() => Err(error),
             Err(_) => Ok(Self::default()),
@@ -54,7 +51,7 @@ impl StoreOrder {
     }
 
     /// The first of `schemas` is the active one.
-    fn of(schemas: Vec<Schema>, zookie: String) -> Self {
+    fn of(schemas: Vec<Schema>) -> Self {
         let order = JobOrder::of(&schemas);
         let mut restricts = BTreeMap::<String, BTreeMap<String, bool>>::new();
         let mut has_qualifiers = false;
@@ -67,28 +64,12 @@ impl StoreOrder {
                 restricts.entry(definition.name.to_string()).or_default().insert(name.to_string(), may_restrict);
             }
         }
-        let granting = schemas.iter().take(1).flat_map(|active| active.definitions.values()).flat_map(|definition| {
-            let written = definition.members.iter().filter(|(_, member)| member.written().is_some());
-            written.map(|(name, _)| TypeRelation { object_type: definition.name.clone(), relation: name.clone() })
-        });
-        let granting = granting.filter(|relation| !order.only_restricts(relation)).collect();
         drop(order);
-        Self {
-            active: schemas.into_iter().next().map(|schema| (schema, zookie)),
-            restricts,
-            granting,
-            has_qualifiers,
-            has_models: false,
-        }
+        Self { active: schemas.into_iter().next(), restricts, has_qualifiers, has_models: false }
     }
 
     pub fn schema(&self) -> Option<&Schema> {
-        self.active.as_ref().map(|(schema, _)| schema)
-    }
-
-    /// The state in which the schema was read.
-    pub fn zookie(&self) -> Option<&str> {
-        self.active.as_ref().map(|(_, zookie)| zookie.as_str())
+        self.active.as_ref()
     }
 
     /// Whether a relationship of this relation can take access away. An unknown relation may be a misspelt ban.
@@ -99,11 +80,6 @@ impl StoreOrder {
     /// The same for the relation of `relationship`.
     pub fn may_restrict_as(&self, Relationship { resource, relation, .. }: &Relationship) -> bool {
         self.may_restrict(resource.as_ref().map_or("", |it| &it.object_type), relation)
-    }
-
-    /// Whether the active schema has this relation, and deleting one of its relationships may be a revocation.
-    pub fn may_grant(&self, relation: &TypeRelation) -> bool {
-        self.granting.contains(relation)
     }
 
     /// Whether `filter` can match a relationship that restricts.
@@ -120,8 +96,8 @@ impl StoreOrder {
     }
 }
 
-/// The texts of the versions in use, the active one first, and the state in which that one was read.
-async fn read_versions(cluster: &Connection, patience: Duration) -> Result<(Vec<String>, String), CallError> {
+/// The texts of the versions in use, the active one first.
+async fn read_versions(cluster: &Connection, patience: Duration) -> Result<Vec<String>, CallError> {
     let active = repeat(cluster, patience, async |node| node.schema().read_schema(ReadSchemaRequest {}).await).await?;
     let request = ListSchemaVersionsRequest { before: String::new(), limit: MODELS_IN_USE as u32 };
     let listed =
@@ -139,7 +115,7 @@ async fn read_versions(cluster: &Connection, patience: Duration) -> Result<(Vec<
             repeat(cluster, patience, async |node| node.schema_versions().read_schema_version(request.clone()).await);
         texts.push(read.await?.schema);
     }
-    Ok((texts, active.read_at.unwrap_or_default().token))
+    Ok(texts)
 }
 
 #[cfg(test)]
@@ -153,7 +129,7 @@ mod tests {
             );
             store_schema::parse(&text).expect("valid").1
         };
-        StoreOrder::of(versions.iter().map(schema).collect(), String::new())
+        StoreOrder::of(versions.iter().map(schema).collect())
     }
 
     #[test]

@@ -7,9 +7,7 @@ use quorate_cli_common::consistency::fully_consistent;
 use quorate_cli_common::failure::Failure;
 use quorate_core::model::{CaveatUse, Language, Qualifiers, SubjectRef, Tuple, TupleKey};
 use quorate_wire::authzed::v1::subject_filter::RelationFilter;
-use quorate_wire::authzed::v1::{
-    Consistency, ReadRelationshipsRequest, Relationship, RelationshipFilter, SubjectFilter,
-};
+use quorate_wire::authzed::v1::{ReadRelationshipsRequest, Relationship, RelationshipFilter, SubjectFilter};
 use tonic::Code;
 
 /// The relationships that `tuples` name in their store.
@@ -69,17 +67,8 @@ async fn is_conditional(cluster: &Connection, tuple: &Tuple, other: &Tuple) -> R
 
 /// The first relationship that matches now.
 pub(super) async fn first(cluster: &Connection, filter: RelationshipFilter) -> Result<Option<Relationship>, CallError> {
-    first_at(cluster, filter, fully_consistent()).await
-}
-
-/// The same in a chosen state.
-pub(super) async fn first_at(
-    cluster: &Connection,
-    filter: RelationshipFilter,
-    consistency: Consistency,
-) -> Result<Option<Relationship>, CallError> {
     let request = ReadRelationshipsRequest {
-        consistency: Some(consistency),
+        consistency: Some(fully_consistent()),
         relationship_filter: Some(filter),
         optional_limit: 1,
         ..ReadRelationshipsRequest::default()

@@ -20,20 +20,20 @@ use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::idempotency_key::{NOTHING_WRITTEN, WriteKey};
 use quorate_cli_common::interrupt::Interrupt;
-use quorate_cli_common::job::{StoreOrder, is_lack_of_space};
+use quorate_cli_common::job::{LoadJobs, StoreOrder, is_lack_of_space};
 use quorate_cli_common::output::{counted, note, print_line, progress};
 use quorate_cli_common::write_record::ReasonArgs;
 use quorate_core::model::Tuple;
-use quorate_core::text_encoding::{EncodingError, EncodingErrorKind};
 use quorate_validation::text_format::dates::DateOrder;
 use quorate_validation::text_format::fields::FieldRules;
 use quorate_validation::text_format::line_reader::LineError;
+use quorate_wire::authzed::v1::ZedToken;
 use tokio::runtime::Handle;
 
 use super::deletion::interrupted_wait;
 use super::format::{self, AddressCase, Capitals, EscapedIds, Format, RelationshipFile};
 use super::import_batches;
-use super::import_batches::InFlightBatches;
+use super::import_batches::{InFlightBatches, WrittenBatch};
 use super::import_staging::{PATIENCE, StagedWrite, Staging, StagingStop, touches};
 use super::import_stats::ImportStats;
 use super::narrow::{self, RefusedBatch};
@@ -142,10 +142,12 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ImportArgs) -> Result
     let needs_wait = &AtomicBool::new(false);
     let order = interrupt.unless_interrupted(StoreOrder::if_needed(cluster, PATIENCE)).await;
     let mut last_line = args.skip;
+    let jobs = &Arc::new(LoadJobs::new(cluster, PATIENCE));
     if let Some(order) = order.ok_or_else(|| stopped_in_staging(&interrupt, false))?? {
-        let mut staging = Staging::new(connection, cluster, values, order, args.skip);
-        let staged = interrupt.unless_interrupted(staging.write(records, size, usize::from(args.batch))).await;
-        match staged {
+        let mut staging = Staging::new(connection, cluster, values, jobs, order, args.skip);
+        let staged = jobs.while_loading(Box::pin(staging.write(records, size, usize::from(args.batch))));
+        let staged = interrupt.unless_interrupted(staged).await;
+        match staged.map(|staged| staged.unwrap_or_else(|error| Err(StagingStop::Failed(error.into())))) {
             Some(Ok(StagedWrite::Nothing)) => {}
             Some(Ok(StagedWrite::Batch(sent))) => {
                 needs_wait.store(sent.needs_wait, Ordering::Relaxed);
@@ -157,22 +159,19 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ImportArgs) -> Result
                 written.add(&published.zookie);
             }
             Some(Err(stop)) => {
-                staging.abandon().await;
+                jobs.close().await;
                 return Err(with_nothing_stored(explain_staging(stop, &args, unit, &staging)));
             }
             None => {
-                staging.abandon().await;
+                jobs.close().await;
                 return Err(with_nothing_stored(stopped_in_staging(&interrupt, staging.has_ended)));
             }
         }
         stored.store(staging.count, Ordering::Relaxed);
-        let later = interrupt.unless_interrupted(staging.later_grants()).await;
-        let later = later.unwrap_or_else(|| Err(Failure::with_exit(interrupt.exit(), "stopped")));
-        let later = later.and_then(|later| {
-            last_line = later.last_line;
-            later.into_records().map_err(|error| Failure::new(error.to_string()))
-        });
-        records = Box::new(later.map_err(|failure| {
+        let later = staging.later_grants();
+        last_line = later.last_line;
+        records = Box::new(later.into_records().map_err(|error| {
+            let failure = Failure::new(error.to_string());
             let failure =
                 failure.and("the lines that can take access away are written, but not all grants").hint(REPEAT);
             written
@@ -190,7 +189,18 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ImportArgs) -> Result
         let touch = |items: Vec<Tuple>| async move {
             let request = touches(connection, values, items).await;
             let count = request.updates.len() as u64;
-            let sent = import_batches::send(cluster, request).await;
+            let began = Instant::now();
+            let sent = if jobs.has_begun() {
+                let written = |token| WrittenBatch {
+                    zookie: Some(ZedToken { token }),
+                    needs_wait: false,
+                    took: began.elapsed(),
+                    retries: 0,
+                };
+                jobs.write_grants(request.updates).await.map(written)
+            } else {
+                import_batches::send(cluster, request).await
+            };
             sent.inspect(|sent| {
                 stored.fetch_add(count, Ordering::Relaxed);
                 needs_wait.fetch_or(sent.needs_wait, Ordering::Relaxed);
@@ -242,6 +252,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ImportArgs) -> Result
         () = interrupt.asked_again() => false,
         () = tokio::time::sleep(STOP_TIMEOUT) => false,
     };
+    jobs.close().await;
     bar.finish_and_clear();
     let stop = match (stop, skipped) {
         (None, Some(refused)) => {
@@ -352,9 +363,6 @@ impl ImportStop {
                 match error {
                     LineError::Reference { .. } if is_first => failure
                         .hint("if the file does not have one relationship per line, choose its format with --format"),
-                    LineError::Encoding(EncodingError { odd: EncodingErrorKind::OtherFormat(_), .. }) => {
-                        failure.hint("save a workbook as CSV or a document as plain text, and unpack archives")
-                    }
                     _ => failure,
                 }
             }

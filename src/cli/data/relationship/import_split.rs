@@ -2,7 +2,7 @@
 //!
 //! A line can follow if it only gives access: its relation never restricts, and it has no caveat or expiration that could
 //! replace a wider one. Each state between such lines allows no more than the state after the import. They wait in a spool, and
-//! a line is left out there if a later line, or somebody's revocation, has replaced it.
+//! a line is left out there if a later line has replaced it.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
@@ -10,16 +10,16 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use quorate_cli_common::connection::Connection;
-use quorate_cli_common::job::StoreOrder;
+use quorate_cli_common::job::{LoadJobs, StoreOrder};
 use quorate_cli_common::spool::{Spool, SpoolReader};
 use quorate_convert::to_stored_tuple;
 use quorate_core::model::{Tuple, TupleKey, TypeRelation};
 use quorate_validation::text_format::line_reader::{LineError, Records};
 use quorate_validation::text_format::relationship_syntax::relationship_to_wire;
-use quorate_wire::authzed::v1::Relationship;
+use quorate_wire::authzed::v1::{Relationship, RelationshipFilter};
 use tokio::runtime::Handle;
 
-use super::import_revocations::{is_in_use, relation_of};
+use super::disambiguation::first;
 
 /// In [`LastLines`]: no spooled line of the relationship is written.
 const NEVER: u64 = u64::MAX;
@@ -50,8 +50,6 @@ impl LastLines {
 pub(super) struct LaterGrants {
     spool: Spool,
     last_lines: LastLines,
-    /// The relations of the lines that could follow, and whether the store had relationships in each.
-    in_use: HashMap<TypeRelation, bool>,
     pub(super) count: u64,
     /// How far the file has been read.
     pub(super) last_line: u64,
@@ -59,16 +57,6 @@ pub(super) struct LaterGrants {
 }
 
 impl LaterGrants {
-    /// The relations in which a grant of the file may be stored already, and so may be revoked meanwhile.
-    pub(super) fn relations_in_use(&self) -> impl Iterator<Item = &TypeRelation> {
-        self.in_use.iter().filter(|(_, is_in_use)| **is_in_use && self.count > 0).map(|(relation, _)| relation)
-    }
-
-    /// Leaves out a relationship that somebody has revoked since the import began.
-    pub(super) fn leave_out(&mut self, key: &TupleKey) {
-        self.last_lines.set(key, NEVER);
-    }
-
     pub(super) fn into_records(self) -> std::io::Result<SpooledGrants> {
         let Self { spool, last_lines, last_line: end, .. } = self;
         Ok(SpooledGrants { spool: spool.into_reader()?, last_lines, position: 0, line: 0, end })
@@ -82,26 +70,38 @@ pub(super) struct StagedLines<R> {
     pub(super) later: Arc<Mutex<LaterGrants>>,
     /// The number of lines that are still staged in any case, so that a file of one batch stays one write.
     pub(super) leading: usize,
+    /// The relations of the lines with a caveat or an expiration, and whether the store had relationships in each.
+    pub(super) in_use: HashMap<TypeRelation, bool>,
+    pub(super) jobs: Arc<LoadJobs>,
     pub(super) cluster: Connection,
     pub(super) runtime: Handle,
 }
 
 impl<R> StagedLines<R> {
     /// Whether the store has relationships in the relation of `key`, or may have.
-    fn is_in_use(&self, key: &TupleKey) -> bool {
-        let relation = relation_of(key);
-        let known = self.later.lock().in_use.get(&relation).copied();
-        known.unwrap_or_else(|| {
-            let is_in_use = self.runtime.block_on(is_in_use(&self.cluster, &self.order, &relation));
-            self.later.lock().in_use.insert(relation, is_in_use);
-            is_in_use
+    fn is_in_use(&mut self, key: &TupleKey) -> bool {
+        let relation = TypeRelation { object_type: key.resource.object_type.clone(), relation: key.relation.clone() };
+        *self.in_use.entry(relation).or_insert_with(|| {
+            let (resource_type, optional_relation) = (key.resource.object_type.to_string(), key.relation.to_string());
+            let filter = RelationshipFilter { resource_type, optional_relation, ..RelationshipFilter::default() };
+            !matches!(self.runtime.block_on(first(&self.cluster, filter)), Ok(None))
         })
+    }
+
+    /// Counts a line, and returns whether it is staged in any case. The jobs begin with the first line that is not.
+    fn count_leading(&mut self) -> bool {
+        // After a failure every line is staged, which reports the failure.
+        if self.leading == 0 && !self.jobs.has_begun() && self.runtime.block_on(self.jobs.begin()).is_err() {
+            self.leading = usize::MAX;
+        }
+        let is_leading = self.leading > 0;
+        self.leading = self.leading.saturating_sub(1);
+        is_leading
     }
 
     /// Spools the line if it can follow.
     fn defers(&mut self, line: u64, tuple: &Tuple) -> std::io::Result<bool> {
-        let is_leading = self.leading > 0;
-        self.leading = self.leading.saturating_sub(1);
+        let is_leading = self.count_leading();
         let Tuple { key, qualifiers } = tuple;
         if self.order.may_restrict(key.resource.object_type.as_str(), key.relation.as_str()) {
             return Ok(false);
@@ -109,7 +109,7 @@ impl<R> StagedLines<R> {
         // A wrong line is staged, so that the cluster refuses it before anything is written.
         let may_follow = !is_leading
             && self.order.schema().is_some_and(|schema| schema.check_tuple(tuple).is_ok())
-            && (!self.is_in_use(key) || qualifiers.is_empty());
+            && (qualifiers.is_empty() || !self.is_in_use(key));
         let mut later = self.later.lock();
         if !may_follow || later.last_lines.get(key) == NEVER {
             later.last_lines.set(key, NEVER);

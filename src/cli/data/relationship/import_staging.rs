@@ -1,6 +1,7 @@
 //! The first part of an import whose lines can take access away: reads the whole file, stages those lines, and has the cluster
 //! publish them. Until then nothing is written, so a wrong line or an interruption leaves the store as it was.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -9,7 +10,7 @@ use parking_lot::Mutex;
 use quorate_cli_common::connection::{Connection, ConnectionArgs};
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::id_spelling;
-use quorate_cli_common::job::{Job, Published, StoreOrder, is_lack_of_space};
+use quorate_cli_common::job::{LoadJobs, Published, StoreOrder, is_lack_of_space};
 use quorate_cli_common::output::progress;
 use quorate_core::model::{Tuple, limits};
 use quorate_validation::text_format::line_reader::{LineError, Records};
@@ -19,7 +20,6 @@ use tokio::runtime::Handle;
 
 use super::import_batches::{self, WrittenBatch};
 use super::import_conflicts::{Conflict, WrittenRelations};
-use super::import_revocations::Revocations;
 use super::import_split::{LaterGrants, StagedLines};
 use super::import_stats::ImportStats;
 use super::narrow::{self, RefusedBatch};
@@ -72,9 +72,8 @@ pub(super) struct Staging<'a> {
     values: &'a ValueSpeller,
     order: Arc<StoreOrder>,
     later: Arc<Mutex<LaterGrants>>,
-    job: Job,
+    jobs: &'a Arc<LoadJobs>,
     relations: WrittenRelations,
-    revocations: Revocations<'a>,
     /// The lines that are staged.
     pub(super) summary: ImportStats,
     /// The number of their relationships, without values that a later one has replaced.
@@ -92,6 +91,7 @@ impl<'a> Staging<'a> {
         connection: &'a ConnectionArgs,
         cluster: &'a Connection,
         values: &'a ValueSpeller,
+        jobs: &'a Arc<LoadJobs>,
         order: StoreOrder,
         skip: u64,
     ) -> Self {
@@ -101,9 +101,8 @@ impl<'a> Staging<'a> {
             values,
             order: Arc::new(order),
             later: Arc::default(),
-            job: Job::new(cluster, PATIENCE),
+            jobs,
             relations: WrittenRelations::default(),
-            revocations: Revocations::new(connection, cluster),
             summary: ImportStats::new(skip),
             count: 0,
             skipped: None,
@@ -121,13 +120,15 @@ impl<'a> Staging<'a> {
     ) -> Result<StagedWrite, StagingStop> {
         let (order, later, cluster) = (Arc::clone(&self.order), Arc::clone(&self.later), self.cluster.clone());
         let batch = batch.min(limits::job_entry_changes());
-        let lines = StagedLines { records, order, later, leading: batch, cluster, runtime: Handle::current() };
+        let (jobs, in_use, runtime) = (Arc::clone(self.jobs), HashMap::new(), Handle::current());
+        let lines = StagedLines { records, order, later, leading: batch, in_use, jobs, cluster, runtime };
+        let job = self.jobs.restrictions();
         let mut batches = Batches::from_records(lines, batch, Duplicates::Drop, self.summary.last_line()).ahead(AHEAD);
         let bar = progress(file_bytes);
         // A batch is held until the next one shows that a job is needed.
         let mut held = None;
         loop {
-            let next = self.job.while_waiting(tokio::time::timeout(PROGRESS_INTERVAL, batches.next())).await;
+            let next = job.while_waiting(tokio::time::timeout(PROGRESS_INTERVAL, batches.next())).await;
             match next.map_err(|error| StagingStop::Failed(error.into()))? {
                 Ok(None) => break,
                 Ok(Some(Ok(batch))) => {
@@ -150,7 +151,7 @@ impl<'a> Staging<'a> {
             bar.set_message(format!("{} relationships staged, {} to follow", self.count, later.count));
         }
         let Some(last) = held else { return Ok(StagedWrite::Nothing) };
-        if !self.job.has_begun()
+        if !self.jobs.has_begun()
             && let Some(written) = self.write_at_once(&last).await?
         {
             return Ok(written);
@@ -158,19 +159,14 @@ impl<'a> Staging<'a> {
         self.stage(&last).await?;
         self.check_sets().await?;
         self.has_ended = true;
-        let published = self.job.publish(&bar).await.map_err(|error| StagingStop::Failed(error.into()))?;
+        let published = job.publish(&bar).await.map_err(|error| StagingStop::Failed(error.into()))?;
         bar.finish_and_clear();
         Ok(published.map_or(StagedWrite::Nothing, StagedWrite::Job))
     }
 
     /// `None` if the cluster refuses the batch. Staging its parts then finds the line, and writes none before it.
     async fn write_at_once(&mut self, batch: &Batch<Tuple>) -> Result<Option<StagedWrite>, StagingStop> {
-        let has_waited = self.later.lock().count > 0;
-        if has_waited {
-            self.revocations.catch_up(&self.order, &batch.items).await.map_err(StagingStop::Failed)?;
-        }
-        let items = self.revocations.without_revoked(batch.items.clone());
-        let request = touches(self.connection, self.values, items).await;
+        let request = touches(self.connection, self.values, batch.items.clone()).await;
         let count = request.updates.len() as u64;
         self.has_ended = true;
         let sent = import_batches::send(self.cluster, request).await;
@@ -196,7 +192,8 @@ impl<'a> Staging<'a> {
         if !self.relations.has_sets() {
             return Ok(());
         }
-        let conflicts = self.job.while_waiting(std::mem::take(&mut self.relations).conflicts(self.connection)).await;
+        let conflicts = std::mem::take(&mut self.relations).conflicts(self.connection);
+        let conflicts = self.jobs.restrictions().while_waiting(conflicts).await;
         let conflicts =
             conflicts.map_err(Failure::from).and_then(|conflicts| conflicts).map_err(StagingStop::Failed)?;
         conflicts.into_iter().next().map_or(Ok(()), |conflict| Err(StagingStop::Conflict(conflict)))
@@ -208,11 +205,9 @@ impl<'a> Staging<'a> {
                 self.relations.add(schema, *line, &tuple.key);
             }
         }
-        self.revocations.catch_up(&self.order, &batch.items).await.map_err(StagingStop::Failed)?;
-        let (connection, values, job, count) = (self.connection, self.values, &self.job, &Mutex::new(0));
-        let revocations = &self.revocations;
+        self.jobs.begin().await.map_err(|error| StagingStop::Failed(error.into()))?;
+        let (connection, values, job, count) = (self.connection, self.values, self.jobs.restrictions(), &Mutex::new(0));
         let stage = |items: Vec<Tuple>| async move {
-            let items = revocations.without_revoked(items);
             let (began, updates) = (Instant::now(), touches(connection, values, items).await.updates);
             let staged = updates.len() as u64;
             job.stage(updates).await?;
@@ -229,18 +224,8 @@ impl<'a> Staging<'a> {
         Ok(())
     }
 
-    /// Discards the staged lines after a failure.
-    pub(super) async fn abandon(&self) {
-        self.job.abandon().await;
-    }
-
-    /// The grants that remain to be written, without those that somebody has revoked since the import began.
-    pub(super) async fn later_grants(&mut self) -> Result<LaterGrants, Failure> {
-        let mut later = std::mem::take(&mut *self.later.lock());
-        let relations: Vec<_> = later.relations_in_use().cloned().collect();
-        if let Some(start) = self.order.zookie().filter(|_| !relations.is_empty()) {
-            self.revocations.read(&relations, start, |key| later.leave_out(&key)).await?;
-        }
-        Ok(later)
+    /// The grants that remain to be written.
+    pub(super) fn later_grants(&self) -> LaterGrants {
+        std::mem::take(&mut *self.later.lock())
     }
 }

@@ -12,7 +12,6 @@ mod import;
 mod import_batches;
 mod import_check;
 mod import_conflicts;
-mod import_revocations;
 mod import_split;
 mod import_staging;
 mod import_stats;

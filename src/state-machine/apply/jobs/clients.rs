@@ -8,7 +8,7 @@ use quorate_storage::store::{StateBatch, StoreError};
 use super::super::command_context::CommandContext;
 use super::super::intents::IdleUpdates;
 use super::super::preconditions;
-use super::publication::record_written;
+use super::publication::{Written, record_written};
 use super::{Job, JobState, JobTable, Stager, refused, table};
 use crate::{JobRefusal, Outcome, Refusal, StageUpdates};
 
@@ -62,29 +62,31 @@ pub(in crate::apply) fn stage<B: StateBatch>(
     let Some(job) = find(jobs, context, store, stage.job).filter(|job| job.state != JobState::Discarded) else {
         return Ok(refused(JobRefusal::Unknown));
     };
-    if stage.sequence < job.calls {
+    let sequence = if stage.write_now { job.calls } else { stage.sequence };
+    if sequence < job.calls {
         return Ok(Outcome::Done);
     }
-    if stage.sequence > job.calls || job.state != JobState::Staging {
+    if sequence > job.calls || job.state != JobState::Staging {
         return Ok(refused(JobRefusal::OutOfOrder { expected: job.calls }));
     }
     if job.kinds.len().max(job.relations.len()) > KINDS {
         return Ok(refused(JobRefusal::TooManyRelations { limit: KINDS as u64 }));
     }
     let mut stager = Stager::new(context, store, job, stage.part.early.as_ref());
+    stager.write_now = stage.write_now;
     stager.fetch(batch, stage.updates.iter().map(|update| &update.tuple.key))?;
     if let Some(refusal) = refusal_of(batch, context, store, &stager, stage)? {
         return Ok(Outcome::Refused(refusal));
     }
-    let mut values =
-        stage.updates.iter().filter(|update| update.kind.replaces()).map(|update| &update.tuple.key).peekable();
+    let updates = stager.job.without_superseded(batch, store, &stage.updates)?;
+    let mut values = updates.iter().filter(|(_, it)| it.kind.replaces()).map(|(_, it)| &it.tuple.key).peekable();
     if values.peek().is_some() {
         for other in batch.other_values(store, &mut values)? {
             stager.set(batch, context, (&other, None), true, None)?;
         }
     }
     let mut idle = IdleUpdates::default();
-    for (index, TupleUpdate { kind, tuple }) in stage.updates.iter().enumerate() {
+    for (index, TupleUpdate { kind, tuple }) in updates.iter().copied() {
         if kind.replaces() {
             stager.job.unstage_value(batch, store, &tuple.key)?;
             stager.job.note_value(batch, store, &tuple.key)?;
@@ -98,9 +100,16 @@ pub(in crate::apply) fn stage<B: StateBatch>(
     }
     idle.record(batch, context, store)?;
     let Stager { mut job, written, .. } = stager;
-    (job.calls, job.heard_at) = (job.calls + 1, context.now);
+    (job.calls, job.heard_at) = (job.calls + u64::from(!stage.write_now), context.now);
     table::update(batch, jobs, context, store, |batch, jobs| {
-        record_written(batch, jobs, context, (store, &job), written, false)?;
+        record_written(
+            batch,
+            jobs,
+            context,
+            (store, &job),
+            written,
+            if stage.write_now { Written::Grants } else { Written::Safely },
+        )?;
         if !stage.part.continues {
             job.end(context);
         }

@@ -1,5 +1,8 @@
 //! How the commands that belong to no job meet the jobs of their store. Writes, deletions and suspensions never wait for a job.
 //! Costs almost nothing in a store without jobs.
+//!
+//! A client's job counts as made at its beginning, so it leaves out all that later commands name, staged yet or not. Otherwise the
+//! deletion of a user could drop the ban in a file's first line, and keep the grant in its last.
 
 use std::sync::Arc;
 
@@ -99,10 +102,10 @@ pub(in crate::apply) fn follow<B: StateBatch>(
     table::update(batch, jobs, context, store, |batch, jobs| {
         for job in &mut jobs.jobs {
             supersede(batch, store, job, keys.iter().copied())?;
-            for filter in &filters {
-                if may_match(job, filter) {
-                    job.cancel(batch, store, context.at, filter)?;
-                }
+            job.note_superseded(batch, store, keys.iter().copied())?;
+            // The tuples of a source change only with its rows.
+            if job.is_open() && job.source.is_none() {
+                filters.iter().try_for_each(|filter| job.cancel(batch, store, filter))?;
             }
         }
         Ok(())
@@ -133,15 +136,6 @@ fn filters_of(descriptor: &Descriptor<'_>) -> Vec<TupleFilter> {
         IntentRule::Object(object) => TupleFilter::of_object(object).into(),
         IntentRule::Nothing | IntentRule::IdleUpdates | IntentRule::Undo(_) => Vec::new(),
     }
-}
-
-/// Whether a deletion may concern a client's job. The tuples of a source change only with its rows.
-fn may_match(job: &Job, filter: &TupleFilter) -> bool {
-    job.source.is_none()
-        && job.kinds.iter().any(|kind| {
-            filter.resource_type.as_ref().is_none_or(|name| *name == kind.key.resource.object_type)
-                && filter.relation.as_ref().is_none_or(|name| *name == kind.key.relation)
-        })
 }
 
 /// Whether a command adds or removes a version of the schema that evaluates queries. Either can move a change to another pass.

@@ -51,7 +51,8 @@ pub(in crate::apply) fn publish<B: StateBatch>(
         } else if !is_unsafe {
             jobs.end_gate(job.id, context.at);
         }
-        record_written(batch, jobs, context, (store, &job), written, is_unsafe || was_unsafe)?;
+        let how = if is_unsafe || was_unsafe { Written::InGate } else { Written::Safely };
+        record_written(batch, jobs, context, (store, &job), written, how)?;
         match &step.next {
             Some(next) => job.state = JobState::Publishing(next.clone()),
             None => {
@@ -81,6 +82,15 @@ fn complete_source<B: StateBatch>(
     batch.put_value(store, &key, Some(&state.encode()))
 }
 
+/// How a job has written changes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Written {
+    Safely,
+    InGate,
+    /// At once, since their order does not matter.
+    Grants,
+}
+
 /// Puts the changes that a job has written into the changelog, under the job's author.
 pub(super) fn record_written<B: StateBatch>(
     batch: &mut B,
@@ -88,15 +98,25 @@ pub(super) fn record_written<B: StateBatch>(
     context: CommandContext<'_>,
     (store, job): (StoreId, &Job),
     written: Vec<TupleUpdate>,
-    is_gated: bool,
+    how: Written,
 ) -> Result<(), StoreError> {
     if written.is_empty() {
         return Ok(());
     }
     for other in jobs.jobs.iter_mut().filter(|other| other.id != job.id) {
-        supersede(batch, store, other, written.iter().map(|it| (&it.tuple.key, it.kind == UpdateKind::Delete)))?;
+        let keys = written.iter().map(|it| (&it.tuple.key, it.kind == UpdateKind::Delete));
+        supersede(batch, store, other, keys.clone())?;
+        // No client writes the tuples of a source, and no order of grants undoes a revocation.
+        let is_same_operation = job.author.operation != 0 && job.author.operation == other.author.operation;
+        if job.source.is_none() && !is_same_operation {
+            other.note_superseded(
+                batch,
+                store,
+                keys.filter(|(_, is_deletion)| *is_deletion || how != Written::Grants),
+            )?;
+        }
     }
-    let metadata_json = if is_gated { gated(&job.metadata_json) } else { job.metadata_json.clone() };
+    let metadata_json = if how == Written::InGate { gated(&job.metadata_json) } else { job.metadata_json.clone() };
     let context = CommandContext { author: Some(&job.author), ..context };
     batch.put_change(store, context.at, &context.change(written, metadata_json))
 }
@@ -150,7 +170,7 @@ pub(in crate::apply) fn clear<B: StateBatch>(
             batch.put_value(store, key, None)?;
         }
         if last {
-            (job.changes, job.bytes, job.has_values, job.has_cancellations) = (0, 0, false, false);
+            (job.changes, job.bytes, job.has_values, job.has_cancellations, job.has_superseded) = Default::default();
         }
         Ok(())
     })?;

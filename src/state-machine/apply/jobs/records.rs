@@ -3,9 +3,11 @@
 //! ```text
 //! j | job | c | subject, resource and relation   a staged change; those of one subject stand together
 //! j | job | v | resource and relation            the staged value of an attribute that has one
-//! j | job | r | object                           deletions by filter that name this resource, each with its entry
+//! j | job | r | object                           deletions by filter that name this resource
 //! j | job | s | object                           those that name this subject
 //! j | job | w                                    all others
+//! j | job | x | subject, resource and relation   a tuple that somebody else has written or deleted since the job began
+//! j | job | x | resource and relation            an attribute that somebody else has given a value since then
 //! ```
 //!
 //! The id of the job has 8 bytes, big-endian; NUL divides the names. Apply must not scan a job. So a deletion by filter only
@@ -13,15 +15,17 @@
 
 use std::ops::ControlFlow;
 
+use quorate_core::caveat::ValueType;
 use quorate_core::model::{
-    ObjectId, Qualifiers, RelationName, Revision, StoreId, TimestampMs, Tuple, TupleFilter, TupleKey, TypeName,
+    ObjectId, Qualifiers, RelationName, Revision, StoreId, TimestampMs, Tuple, TupleFilter, TupleKey, TupleUpdate,
+    TypeName, UpdateKind,
 };
 use quorate_core::schema::NetChange;
 use quorate_storage::store::{KeyValues, StateBatch, StoreError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::Job;
+use super::{Job, JobState};
 use crate::codec;
 
 const PREFIX: u8 = b'j';
@@ -30,8 +34,9 @@ const VALUE: u8 = b'v';
 const OF_RESOURCE: u8 = b'r';
 const OF_SUBJECT: u8 = b's';
 const WIDE: u8 = b'w';
-
-type Cancellations = Vec<(Revision, TupleFilter)>;
+const SUPERSEDED: u8 = b'x';
+/// The value of a key that says all by being there.
+const NOTED: &[u8] = &[1];
 
 /// What a job will do to one tuple.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,7 +86,11 @@ fn key_of(job: u64, kind: u8, names: &[&str]) -> Vec<u8> {
     key
 }
 
-pub(super) fn change_key(job: u64, TupleKey { resource, relation, subject }: &TupleKey) -> Vec<u8> {
+pub(super) fn change_key(job: u64, key: &TupleKey) -> Vec<u8> {
+    tuple_key(job, CHANGE, key)
+}
+
+fn tuple_key(job: u64, kind: u8, TupleKey { resource, relation, subject }: &TupleKey) -> Vec<u8> {
     let names = [
         subject.object.object_type.as_str(),
         subject.object.object_id.as_str(),
@@ -90,11 +99,11 @@ pub(super) fn change_key(job: u64, TupleKey { resource, relation, subject }: &Tu
         resource.object_id.as_str(),
         relation.as_str(),
     ];
-    key_of(job, CHANGE, &names)
+    key_of(job, kind, &names)
 }
 
-fn value_key(job: u64, TupleKey { resource, relation, .. }: &TupleKey) -> Vec<u8> {
-    key_of(job, VALUE, &[resource.object_type.as_str(), resource.object_id.as_str(), relation.as_str()])
+fn attribute_key(job: u64, kind: u8, TupleKey { resource, relation, .. }: &TupleKey) -> Vec<u8> {
+    key_of(job, kind, &[resource.object_type.as_str(), resource.object_id.as_str(), relation.as_str()])
 }
 
 fn object_key(job: u64, kind: u8, object_type: &TypeName, id: &ObjectId) -> Vec<u8> {
@@ -159,7 +168,7 @@ impl Job {
         key: &TupleKey,
     ) -> Result<(), StoreError> {
         if self.has_values
-            && let Some(value) = get::<TupleKey, B>(batch, store, &value_key(self.id, key))?
+            && let Some(value) = get::<TupleKey, B>(batch, store, &attribute_key(self.id, VALUE, key))?
             && self.staged(batch, store, &value)?.is_some_and(|change| !change.is_deletion)
         {
             self.unstage(batch, store, &value)?;
@@ -175,15 +184,61 @@ impl Job {
         key: &TupleKey,
     ) -> Result<(), StoreError> {
         self.has_values = true;
-        batch.put_value(store, &value_key(self.id, key), Some(&codec::encode(key)))
+        batch.put_value(store, &attribute_key(self.id, VALUE, key), Some(&codec::encode(key)))
     }
 
-    /// Cancels the staged tuples that a deletion at `at` matches.
+    /// Notes that somebody else has written tuples, or deleted them (`true`), if the job's client may still send them.
+    pub(super) fn note_superseded<'k, B: StateBatch>(
+        &mut self,
+        batch: &mut B,
+        store: StoreId,
+        keys: impl Iterator<Item = (&'k TupleKey, bool)>,
+    ) -> Result<(), StoreError> {
+        if self.source.is_some() || self.state != JobState::Staging {
+            return Ok(());
+        }
+        for (key, is_deletion) in keys {
+            self.has_superseded = true;
+            batch.put_value(store, &tuple_key(self.id, SUPERSEDED, key), Some(NOTED))?;
+            if !is_deletion && ValueType::of_name(key.subject.object.object_type.as_str()).is_some() {
+                batch.put_value(store, &attribute_key(self.id, SUPERSEDED, key), Some(NOTED))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The updates that no write or deletion has named since the job began, each with its position.
+    pub(super) fn without_superseded<'u, B: StateBatch>(
+        &self,
+        batch: &mut B,
+        store: StoreId,
+        updates: &'u [TupleUpdate],
+    ) -> Result<Vec<(usize, &'u TupleUpdate)>, StoreError> {
+        if self.has_superseded {
+            batch.prefetch_values(
+                store,
+                updates.iter().map(|it| tuple_key(self.id, SUPERSEDED, &it.tuple.key)).collect(),
+            )?;
+        }
+        let wide = self.cancellations(batch, store, || key_of(self.id, WIDE, &[]))?;
+        let mut kept = Vec::with_capacity(updates.len());
+        for (index, update @ TupleUpdate { kind, tuple }) in updates.iter().enumerate() {
+            let is_superseded = self.has_superseded
+                && (batch.value(store, &tuple_key(self.id, SUPERSEDED, &tuple.key))?.is_some()
+                    || kind.replaces()
+                        && batch.value(store, &attribute_key(self.id, SUPERSEDED, &tuple.key))?.is_some());
+            if !is_superseded && (*kind == UpdateKind::Delete || !self.is_cancelled(batch, store, &wide, tuple)?) {
+                kept.push((index, update));
+            }
+        }
+        Ok(kept)
+    }
+
+    /// Cancels the job's tuples that a deletion matches.
     pub(super) fn cancel<B: StateBatch>(
         &mut self,
         batch: &mut B,
         store: StoreId,
-        at: Revision,
         filter: &TupleFilter,
     ) -> Result<(), StoreError> {
         let of_resource = filter.resource_type.as_ref().zip(filter.resource_id.as_ref());
@@ -193,14 +248,43 @@ impl Job {
             (None, Some((object_type, id))) => object_key(self.id, OF_SUBJECT, object_type, id),
             (None, None) => key_of(self.id, WIDE, &[]),
         };
-        let mut known: Cancellations = get(batch, store, &key)?.unwrap_or_default();
-        known.retain(|(_, other)| other != filter);
-        known.push((at, filter.clone()));
+        let mut known = self.cancellations(batch, store, || key.clone())?;
+        if known.contains(filter) {
+            return Ok(());
+        }
+        known.push(filter.clone());
         self.has_cancellations = true;
         batch.put_value(store, &key, Some(&codec::encode(&known)))
     }
 
-    /// Removes from `changes` the tuples that a deletion by filter has matched since they were staged.
+    fn cancellations<B: StateBatch>(
+        &self,
+        batch: &mut B,
+        store: StoreId,
+        key: impl FnOnce() -> Vec<u8>,
+    ) -> Result<Vec<TupleFilter>, StoreError> {
+        if self.has_cancellations { Ok(get(batch, store, &key())?.unwrap_or_default()) } else { Ok(Vec::new()) }
+    }
+
+    /// Whether a deletion by filter has matched `tuple` since the job began. `wide` has the filters that name no object.
+    fn is_cancelled<B: StateBatch>(
+        &self,
+        batch: &mut B,
+        store: StoreId,
+        wide: &[TupleFilter],
+        Tuple { key, qualifiers }: &Tuple,
+    ) -> Result<bool, StoreError> {
+        let matches = |filters: &[TupleFilter]| filters.iter().any(|filter| filter.matches_qualified(key, qualifiers));
+        for (kind, object) in [(OF_RESOURCE, &key.resource), (OF_SUBJECT, &key.subject.object)] {
+            let of_object = || object_key(self.id, kind, &object.object_type, &object.object_id);
+            if matches(&self.cancellations(batch, store, of_object)?) {
+                return Ok(true);
+            }
+        }
+        Ok(matches(wide))
+    }
+
+    /// Removes from `changes` the tuples that a deletion by filter has matched.
     pub(super) fn drop_cancelled<B: StateBatch>(
         &self,
         batch: &mut B,
@@ -210,18 +294,9 @@ impl Job {
         if !self.has_cancellations {
             return Ok(());
         }
-        let wide: Cancellations = get(batch, store, &key_of(self.id, WIDE, &[]))?.unwrap_or_default();
+        let wide = self.cancellations(batch, store, || key_of(self.id, WIDE, &[]))?;
         for change in std::mem::take(changes) {
-            let Tuple { key, qualifiers } = &change.tuple;
-            let mut named = Cancellations::new();
-            for (kind, object) in [(OF_RESOURCE, &key.resource), (OF_SUBJECT, &key.subject.object)] {
-                let of_object = object_key(self.id, kind, &object.object_type, &object.object_id);
-                named.extend(get::<Cancellations, B>(batch, store, &of_object)?.unwrap_or_default());
-            }
-            let cancels = |(at, filter): &(Revision, TupleFilter)| {
-                *at > change.staged_at && filter.matches_qualified(key, qualifiers)
-            };
-            if change.is_deletion || !wide.iter().chain(&named).any(cancels) {
+            if change.is_deletion || !self.is_cancelled(batch, store, &wide, &change.tuple)? {
                 changes.push(change);
             }
         }

@@ -17,6 +17,8 @@ pub(in crate::apply) struct Stager {
     store: StoreId,
     pub(in crate::apply) job: Job,
     early: Option<EarlyRevocations>,
+    /// Whether every change is written at once.
+    pub(super) write_now: bool,
     events: DeleteEvents,
     /// The changes that were written, for the changelog.
     pub(in crate::apply) written: Vec<TupleUpdate>,
@@ -33,7 +35,8 @@ impl Stager {
         job: Job,
         early: Option<&EarlyRevocations>,
     ) -> Self {
-        Self { store, job, early: early.cloned(), events: DeleteEvents::at(context.level), written: Vec::new() }
+        let events = DeleteEvents::at(context.level);
+        Self { store, job, early: early.cloned(), write_now: false, events, written: Vec::new() }
     }
 
     /// Reads the staged changes of `keys` ahead of their use.
@@ -79,7 +82,7 @@ impl Stager {
                 !is_stored && early.bans.contains(&relation) && (early.is_beside || key.subject.relation.is_none())
             }
         });
-        if is_early {
+        if is_early || self.write_now {
             self.write(batch, context, change)?;
             return Ok(true);
         }

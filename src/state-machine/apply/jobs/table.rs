@@ -75,6 +75,8 @@ pub struct Job {
     pub has_values: bool,
     /// Whether a deletion by filter has cancelled changes.
     pub has_cancellations: bool,
+    /// Whether others have named tuples that it must leave out.
+    pub has_superseded: bool,
 }
 
 impl Job {
@@ -104,6 +106,7 @@ impl Job {
             kinds: Vec::new(),
             has_values: false,
             has_cancellations: false,
+            has_superseded: false,
         }
     }
 
@@ -118,7 +121,7 @@ impl Job {
 
     /// Whether it is finished, and still has keys in the key-value table.
     pub fn has_leftovers(&self) -> bool {
-        !self.is_open() && (self.changes > 0 || self.has_values || self.has_cancellations)
+        !self.is_open() && (self.changes > 0 || self.has_values || self.has_cancellations || self.has_superseded)
     }
 
     /// Whether it is a client's job that is due to be discarded, or forgotten. A time in the future is from before a repair of
