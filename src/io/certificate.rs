@@ -184,8 +184,8 @@ impl LoadedCertificate {
             config.send_tls13_tickets = 0;
         }
         let pem = Arc::new(Pem {
-            certificate: identity.certificate_pem.clone().into_bytes(),
-            key: identity.key_pem.clone().into_bytes(),
+            certificate: identity.certificate_pem.clone(),
+            key: identity.key_pem.clone(),
             ca: trusted.as_ref().map(|trusted| trusted.pem.clone()),
         });
         let authorities = trusted.as_ref().map(|trusted| trusted.certificates.clone());

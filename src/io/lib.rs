@@ -53,7 +53,7 @@ pub use http_listener::{HTTP1_HEADERS, HttpListener, HttpService, OwnerLookup};
 pub use http_url::{HttpUrl, HttpUrlError, is_loopback};
 pub use listener::{AcceptedConnection, HANDSHAKE_TIMEOUT, HandshakeError, ServerStream, TlsListener};
 pub use metric_table::{SecondsGauge, gauge_value, metrics_text, zeroed_family};
-pub use pem_files::{Authorities, Identity, TlsError, TlsFault};
+pub use pem_files::{Authorities, Identity, TlsError, TlsFault, separate_pem_blocks};
 pub use proxy::{Proxy, ProxyError};
 pub use public_address::PublicAddress;
 pub use redaction::without_secrets;

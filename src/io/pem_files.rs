@@ -53,11 +53,11 @@ pub enum TlsFault {
     #[error("is not PEM: a block is cut off or damaged")]
     Malformed,
     #[error(
-        "is damaged: {0} of its certificates cannot be read; each must be whole, and between unindented lines with \
+        "is damaged: {0} of its certificates cannot be read; each must be whole, saved as UTF-8, and between unindented lines with \
          BEGIN CERTIFICATE and END CERTIFICATE, as `openssl x509 -in FILE` prints it"
     )]
     LostCertificates(usize),
-    #[error("contains no private key in PEM")]
+    #[error("contains no private key in PEM; if it is in UTF-16, save it as UTF-8")]
     NoKey,
     #[error("is encrypted with a passphrase; decrypt it with `openssl pkey -in FILE -out NEW_FILE`")]
     EncryptedKey,
@@ -77,28 +77,44 @@ pub enum TlsFault {
     LacksOwnAuthority,
 }
 
-/// The text of a file, repaired where `cat` has joined files that lack their last line break or have a byte order mark.
-fn read_text(path: &Path) -> Result<String, TlsError> {
-    let bytes =
-        text_encoding::bytes_from_file(path).map_err(|error| TlsError::new(path, TlsFault::Unreadable(error)))?;
-    Ok(String::from_utf8_lossy(&bytes).replace('\u{feff}', "").replace("----------BEGIN ", "-----\n-----BEGIN "))
+/// Gives each block the beginning of a line, without which the parser would skip the block. A block lacks it after a byte-order
+/// mark, and where `cat` has joined files that lack their last line break.
+pub fn separate_pem_blocks(bytes: &[u8]) -> Vec<u8> {
+    let mut pem = Vec::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        pem.extend(chunk.valid().replace('\u{feff}', "").replace("----------BEGIN ", "-----\n-----BEGIN ").bytes());
+        pem.extend(chunk.invalid());
+    }
+    pem
 }
 
-/// The certificates in `text` that `is_usable` accepts, and the number of the others. A file that replaces one in force may
+fn read_pem(path: &Path) -> Result<Vec<u8>, TlsError> {
+    let bytes =
+        text_encoding::read_within_limit(path).map_err(|error| TlsError::new(path, TlsFault::Unreadable(error)))?;
+    Ok(separate_pem_blocks(&bytes))
+}
+
+fn occurrences(bytes: &[u8], part: &[u8]) -> usize {
+    bytes.windows(part.len()).filter(|window| *window == part).count()
+}
+
+/// The certificates in `pem` that `is_usable` accepts, and the number of the others. A file that replaces one in force may
 /// not lose more of them than that one did.
 fn parse_certificates(
     path: &Path,
-    text: &str,
+    pem: &[u8],
     lost_before: Option<usize>,
     is_usable: impl FnMut(&CertificateDer<'static>) -> bool,
 ) -> Result<(Vec<CertificateDer<'static>>, usize), TlsError> {
     let error = |fault| TlsError::new(path, fault);
-    let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
+    let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     let mut certificates = parsed.map_err(|_| error(TlsFault::Malformed))?;
     certificates.retain(is_usable);
-    // The parser skips whatever it does not recognise as a block.
-    let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
-    let boundaries: usize = lines.map(|line| line.matches(" CERTIFICATE--").count()).sum();
+    // The parser skips whatever it does not recognise as a block, such as a certificate in UTF-16, which has zeros in between.
+    let without_zeros: Vec<u8> = pem.iter().copied().filter(|byte| *byte != 0).collect();
+    let lines = without_zeros.split(|byte| b"\r\n".contains(byte));
+    let lines = lines.filter(|line| !line.trim_ascii_start().starts_with(b"#"));
+    let boundaries: usize = lines.map(|line| occurrences(line, b" CERTIFICATE--")).sum();
     let lost = boundaries.div_ceil(2).saturating_sub(certificates.len());
     if certificates.is_empty() || lost_before.is_some_and(|before| lost > before) {
         return Err(error(if lost == 0 { TlsFault::NoCertificate } else { TlsFault::LostCertificates(lost) }));
@@ -120,7 +136,7 @@ fn is_whole(certificate: &CertificateDer<'static>) -> bool {
 /// A bundle of CAs.
 #[derive(Clone)]
 pub struct Authorities {
-    /// The repaired text, for a library that parses it itself.
+    /// The result of [`separate_pem_blocks`], for a library that parses it itself.
     pub pem: Vec<u8>,
     pub certificates: Vec<CertificateDer<'static>>,
     pub(crate) roots: Arc<RootCertStore>,
@@ -135,22 +151,22 @@ impl Authorities {
     }
 
     pub(crate) fn read(path: &Path, in_force: Option<&Self>) -> Result<Self, TlsError> {
-        let text = read_text(path)?;
-        if let Some(same) = in_force.filter(|old| old.pem == text.as_bytes()) {
+        let pem = read_pem(path)?;
+        if let Some(same) = in_force.filter(|old| old.pem == pem) {
             return Ok(same.clone());
         }
         let mut roots = RootCertStore::empty();
         let lost_before = in_force.map(|old| old.lost);
-        let (certificates, lost) = parse_certificates(path, &text, lost_before, |ca| roots.add(ca.clone()).is_ok())?;
-        Ok(Self { pem: text.into_bytes(), certificates, roots: Arc::new(roots), lost })
+        let (certificates, lost) = parse_certificates(path, &pem, lost_before, |ca| roots.add(ca.clone()).is_ok())?;
+        Ok(Self { pem, certificates, roots: Arc::new(roots), lost })
     }
 }
 
 /// A certificate with its chain and its private key.
 #[derive(Clone)]
 pub struct Identity {
-    pub certificate_pem: String,
-    pub key_pem: String,
+    pub certificate_pem: Vec<u8>,
+    pub key_pem: Vec<u8>,
     pub(crate) certified: Arc<CertifiedKey>,
     lost: usize,
 }
@@ -169,15 +185,15 @@ impl Identity {
     }
 
     pub(crate) fn read(certificate: &Path, key: &Path, in_force: Option<&Self>) -> Result<Self, TlsError> {
-        let (certificate_pem, key_pem) = (read_text(certificate)?, read_text(key)?);
+        let (certificate_pem, key_pem) = (read_pem(certificate)?, read_pem(key)?);
         if let Some(same) = in_force.filter(|old| old.certificate_pem == certificate_pem && old.key_pem == key_pem) {
             return Ok(same.clone());
         }
         let (chain, lost) = parse_certificates(certificate, &certificate_pem, in_force.map(|old| old.lost), is_whole)?;
-        let signing_key = match PrivateKeyDer::from_pem_slice(key_pem.as_bytes()) {
+        let signing_key = match PrivateKeyDer::from_pem_slice(&key_pem) {
             Ok(der) => ring::sign::any_supported_type(&der).or(Err(TlsFault::UnsupportedKey)),
             // In the label of PKCS #8, or in the header of OpenSSL's older format.
-            Err(_) if key_pem.contains("ENCRYPTED") => Err(TlsFault::EncryptedKey),
+            Err(_) if occurrences(&key_pem, b"ENCRYPTED") > 0 => Err(TlsFault::EncryptedKey),
             Err(pem::Error::NoItemsFound) => Err(TlsFault::NoKey),
             Err(_) => Err(TlsFault::Malformed),
         };

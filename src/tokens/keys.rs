@@ -1,11 +1,11 @@
 //! Public keys, from a JSON Web Key Set or from PEM.
 
-use std::fmt;
 use std::path::Path;
+use std::{fmt, io};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use quorate_core::text_encoding;
+use quorate_core::text_encoding::{self, TextReader};
 use rustls::pki_types::SubjectPublicKeyInfoDer;
 use rustls::pki_types::pem::PemObject as _;
 use serde_json::Value;
@@ -54,7 +54,7 @@ pub(crate) enum Material {
 pub enum KeysError {
     /// The file cannot be read.
     #[error("{0}")]
-    Io(#[from] std::io::Error),
+    Io(#[from] io::Error),
     /// The content is not a valid set of keys.
     #[error("{0}")]
     Form(String),
@@ -66,7 +66,14 @@ impl Keys {
         if std::fs::metadata(path)?.len() > MAX_FILE_BYTES {
             return Err(KeysError::Form(format!("the file is longer than {MAX_FILE_BYTES} bytes")));
         }
-        let keys = Self::read_published(&text_encoding::bytes_from_file(path)?)?;
+        let bytes = text_encoding::read_within_limit(path)?;
+        let pem = quorate_io::separate_pem_blocks(&bytes);
+        // PEM may have any bytes outside its blocks. No line of JSON begins as a block does.
+        let keys = if pem.split(|byte| b"\r\n".contains(byte)).any(|line| line.starts_with(b"-----BEGIN ")) {
+            Self::read(&pem)?
+        } else {
+            Self::read_published(io::read_to_string(TextReader::new(bytes.as_slice()))?.as_bytes())?
+        };
         keys.warn_if_empty(&path.display());
         Ok(keys)
     }

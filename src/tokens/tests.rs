@@ -202,6 +202,8 @@ fn keys_may_be_saved_in_any_encoding_of_text() {
             assert_eq!(Keys::read_file(&file).expect("one key"), Keys::read(keys).expect("one key"));
         }
     }
+    std::fs::write(&file, [b"M\xfcller\n".as_slice(), PEM].concat()).expect("writable");
+    assert_eq!(Keys::read_file(&file).expect("one key"), Keys::read(PEM).expect("one key"));
 }
 
 #[test]

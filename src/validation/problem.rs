@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_core::model::{TimestampMs, Tuple};
 use quorate_core::schema::Position;
+use quorate_core::text_encoding::EncodingError;
 use serde_json::{Value, json};
 
 use crate::TextFileError;
@@ -56,7 +57,8 @@ impl ValidationProblem {
         match error {
             TextFileError::Fault(fault) => {
                 let line = usize::try_from(fault.line).unwrap_or(usize::MAX);
-                Self::at_line(line, format!("column {}: {}", fault.column, fault.odd)).with_file(path.to_owned())
+                Self::at_line(line, format!("column {}: {}", fault.column, EncodingError::MESSAGE))
+                    .with_file(path.to_owned())
             }
             TextFileError::TooLong(_) | TextFileError::Other(_) => otherwise(error.to_string()),
         }
@@ -130,13 +132,12 @@ pub fn expired_already(tuple: &Tuple, now: TimestampMs, more: usize) -> Option<S
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::text_encoding::{EncodingError, EncodingErrorKind};
 
     use super::*;
 
     #[test]
     fn invalid_text_is_reported_with_its_line() {
-        let fault = TextFileError::Fault(EncodingError { line: 2, column: 3, odd: EncodingErrorKind::NotUtf8 });
+        let fault = TextFileError::Fault(EncodingError { line: 2, column: 3 });
         let problem = ValidationProblem::unreadable(fault, Path::new("a.zed"), ValidationProblem::whole);
         assert_eq!(problem.json(Path::new("a.zed"))["line"], 2);
         assert!(problem.at(Path::new("a.zed")).starts_with("a.zed:2: column 3: not UTF-8"), "{problem:?}");

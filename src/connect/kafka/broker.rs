@@ -104,7 +104,7 @@ fn security(address: &Address, has_tunnel: bool) -> Result<AuthConfig, TlsError>
                     let watched =
                         address.identity.get().cloned().map_or_else(|| Identity::watch(certificate, key), Ok)?;
                     let own = address.identity.get_or_init(|| watched).current();
-                    trusted.with_client_cert_pem(own.certificate_pem.clone(), own.key_pem.as_bytes().to_vec())
+                    trusted.with_client_cert_pem(own.certificate_pem.clone(), own.key_pem.clone())
                 }
                 None => trusted,
             })

@@ -89,8 +89,7 @@ impl BearerTokens {
     /// Reads the file again. After an error, the tokens of before stay.
     fn reload(&self) -> Result<(), TokenFileError> {
         let refuse = |problem: String| TokenFileError { file: self.file.clone(), problem };
-        let bytes = text_encoding::bytes_from_file(&self.file).map_err(|error| refuse(error.to_string()))?;
-        let text = String::from_utf8_lossy(&bytes);
+        let text = text_encoding::from_file(&self.file).map_err(|error| refuse(error.to_string()))?;
         let tokens: Vec<&str> = text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
         if tokens.is_empty() || tokens.iter().any(|token| token.len() < MIN_TOKEN_BYTES) {
             let problem = format!(

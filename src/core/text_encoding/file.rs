@@ -15,19 +15,8 @@ pub fn from_file(path: &Path) -> io::Result<String> {
     Ok(text)
 }
 
-/// The same as bytes if the file is text; otherwise the file unchanged. For formats that mark their own content, such
-/// as PEM, which may be surrounded by anything.
-pub fn bytes_from_file(path: &Path) -> io::Result<Vec<u8>> {
-    let bytes = read_within_limit(path)?;
-    let mut text = Vec::new();
-    match TextReader::new(bytes.as_slice()).read_to_end(&mut text) {
-        Ok(_) => Ok(text),
-        Err(_) => Ok(bytes),
-    }
-}
-
-/// Counts what is read, since a pipe or a device has no size.
-fn read_within_limit(path: &Path) -> io::Result<Vec<u8>> {
+/// Reads the bytes of the file at `path`. Counts what is read, since a pipe or a device has no size.
+pub fn read_within_limit(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(path)?.take(limits::SETTINGS_FILE_BYTES as u64 + 1).read_to_end(&mut bytes)?;
     if bytes.len() > limits::SETTINGS_FILE_BYTES {
@@ -49,9 +38,8 @@ mod tests {
         assert_eq!(from_file(file.path()).expect("it fits").len(), limits::SETTINGS_FILE_BYTES);
         std::fs::write(file.path(), "#".repeat(limits::SETTINGS_FILE_BYTES + 1)).expect("writable");
         for path in [file.path(), Path::new("/dev/zero")] {
-            for error in [from_file(path).expect_err("too long"), bytes_from_file(path).expect_err("too long")] {
-                assert!(error.to_string().contains("limit of 8 MiB"), "{error}");
-            }
+            let error = from_file(path).expect_err("too long");
+            assert!(error.to_string().contains("limit of 8 MiB"), "{error}");
         }
     }
 }

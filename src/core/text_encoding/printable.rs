@@ -1,7 +1,8 @@
 //! Escapes untrusted text before it is printed to a terminal. Control characters can rewrite the screen, and changes of
 //! the writing direction can reorder a line, so both become escapes such as `\u009b`.
 //!
-//! The escapes are those of JSON and CEL. So a JSON document, or a value in quotes, means the same afterwards.
+//! The escapes are those of JSON and CEL. So a JSON document, or a value in quotes, means the same afterwards. Also explains
+//! characters that are invisible or look like others, which word processors, web pages and terminals leave in texts.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -69,6 +70,21 @@ pub fn unescape_name(text: &str) -> Cow<'_, str> {
         rest = &rest[bytes..];
     }
     Cow::Owned(name)
+}
+
+/// What a person can do about `character`, if it is invisible or looks like another character.
+pub fn look_alike(character: char) -> Option<String> {
+    let code = u32::from(character);
+    Some(match character {
+        '\u{1b}' => "a terminal colour code (U+001B): save the text again without colours".to_owned(),
+        '\u{200b}'..='\u{200f}' | '\u{2060}' => format!("an invisible character (U+{code:04X}): delete it"),
+        space if space.is_whitespace() && !matches!(space, ' ' | '\t' | '\n' | '\r') => {
+            format!("a special space (U+{code:04X}), as in word processors and web pages: type an ordinary one")
+        }
+        '\u{2018}'..='\u{201f}' => format!("a typographic quotation mark ({character}): type a plain one"),
+        '\u{2010}'..='\u{2015}' | '\u{2212}' => format!("a dash instead of a minus (U+{code:04X}): type `-`"),
+        _ => return None,
+    })
 }
 
 #[cfg(test)]

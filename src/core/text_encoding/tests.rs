@@ -47,8 +47,6 @@ fn the_same_text_comes_out_however_it_was_saved() {
         for bytes in [
             text.clone().into_bytes(),
             marked.clone().into_bytes(),
-            utf16(&text, u16::to_le_bytes),
-            utf16(&text, u16::to_be_bytes),
             utf16(&marked, u16::to_le_bytes),
             utf16(&marked, u16::to_be_bytes),
         ] {
@@ -67,18 +65,19 @@ fn files_put_together_keep_no_marks() {
 
 #[test]
 fn invalid_bytes_are_reported_with_their_position_after_the_valid_text() {
-    let fault = |line, column, odd| Some(EncodingError { line, column, odd });
+    let fault = |line, column| Some(EncodingError { line, column });
     for (bytes, text, expected) in [
-        (&b"one\r\nf\xfcr"[..], "one\nf", fault(2, 2, EncodingErrorKind::NotUtf8)),
+        (&b"one\r\nf\xfcr"[..], "one\nf", fault(2, 2)),
         ("é\u{e9}".as_bytes(), "éé", None),
-        (b"a\xc3(", "a", fault(1, 2, EncodingErrorKind::NotUtf8)),
-        (b"\xc3", "", fault(1, 1, EncodingErrorKind::NotUtf8)),
-        (b"a\nbc\0d", "a\nbc", fault(2, 3, EncodingErrorKind::Zero)),
-        (b"\xff\xfea\0\xff", "a", fault(1, 2, EncodingErrorKind::HalfCharacter)),
-        (b"\xff\xfe\0\0a\0\0\0", "", fault(1, 1, EncodingErrorKind::Utf32)),
-        (b"a\0\0\0b\0\0\0", "", fault(1, 1, EncodingErrorKind::Utf32)),
-        (b"PK\x03\x04xlsx", "", fault(1, 1, EncodingErrorKind::OtherFormat("a ZIP archive or a workbook"))),
-        (b"{\\rtf1\\ansi", "", fault(1, 1, EncodingErrorKind::OtherFormat("a document with formatted text (RTF)"))),
+        (b"a\xc3(", "a", fault(1, 2)),
+        (b"\xc3", "", fault(1, 1)),
+        (b"a\nbc\0d", "a\nbc", fault(2, 3)),
+        (b"\xff\xfea\0\xff", "a", fault(1, 2)),
+        // UTF-16 without a mark, UTF-32, and an archive.
+        (b"a\0b\0", "a", fault(1, 2)),
+        (b"\0a\0b", "", fault(1, 1)),
+        (b"\xff\xfe\0\0a\0\0\0", "", fault(1, 1)),
+        (b"\x1f\x8b\x08\0", "\x1f", fault(1, 2)),
     ] {
         assert_eq!(read(bytes), (text.to_owned(), expected), "{bytes:x?}");
     }
@@ -90,17 +89,11 @@ fn a_long_text_is_read_in_pieces_and_its_lines_counted() {
     bytes.extend(b"\xe9nd");
     let (text, fault) = read(&bytes);
     assert_eq!(text, "zwölf Boxkämpfer\n".repeat(20_000));
-    assert_eq!(fault, Some(EncodingError { line: 20_001, column: 1, odd: EncodingErrorKind::NotUtf8 }));
+    assert_eq!(fault, Some(EncodingError { line: 20_001, column: 1 }));
 }
 
 #[test]
-fn bytes_from_file_leaves_invalid_text_unchanged() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let path = directory.path().join("file");
-    let read = |bytes: &[u8]| {
-        std::fs::write(&path, bytes).expect("writable");
-        bytes_from_file(&path).expect("readable")
-    };
-    assert_eq!(read(&utf16("\u{feff}-----BEGIN\r\n", u16::to_le_bytes)), b"-----BEGIN\n");
-    assert_eq!(read(b"M\xfcller\r\n-----BEGIN"), b"M\xfcller\r\n-----BEGIN");
+fn a_text_may_grow_by_half_when_it_is_decoded() {
+    let text = "語".repeat(100_000);
+    assert_eq!(read(&utf16(&format!("\u{feff}{text}"), u16::to_le_bytes)), (text, None));
 }

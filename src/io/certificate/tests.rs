@@ -282,16 +282,20 @@ async fn each_connection_of_a_client_uses_the_last_good_files() {
 }
 
 #[test]
-fn files_may_be_saved_in_any_encoding_of_text() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let save = |name: &str, label: &str| {
-        let text = format!("\u{feff}-----BEGIN {label}-----\nMAA=\n-----END {label}-----\n");
-        let file = directory.path().join(name);
-        let wide = text.encode_utf16().flat_map(u16::to_le_bytes);
-        std::fs::write(&file, wide.collect::<Vec<u8>>()).expect("writable");
-        file
-    };
-    let files = TlsFiles { certificate: save("chain", "CERTIFICATE"), key: save("key", "PRIVATE KEY"), ca: None };
-    let problem = Certificate::load(files).expect_err("there is nothing in them").to_string();
-    assert!(!problem.contains("in PEM"), "both were found: {problem}");
+fn anything_may_surround_a_block_and_a_block_in_utf16_is_named() {
+    let ca = authority();
+    let files = Files::new(good(), &ca);
+    let loaded = files.load(peer());
+    for name in ["certificate", "key", "ca"] {
+        let text = std::fs::read_to_string(files.path(name)).expect("PEM");
+        let reload = |bytes: &[u8]| {
+            std::fs::write(files.path(name), bytes).expect("writable");
+            loaded.reload().map(drop).map_err(|error| error.to_string())
+        };
+        let wide: Vec<u8> = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let error = reload(&wide).expect_err(name);
+        assert!(error.contains(name) && error.contains("as UTF-8"), "{error}");
+        assert_eq!(reload(format!("\u{feff}{}", text.replace('\n', "\r")).as_bytes()), Ok(()), "{name}");
+        assert_eq!(reload(&[b"M\xfcller\0\r\n".as_slice(), text.as_bytes(), b"\xff"].concat()), Ok(()), "{name}");
+    }
 }

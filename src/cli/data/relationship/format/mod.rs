@@ -319,7 +319,7 @@ mod tests {
     fn a_file_of_something_else_is_named() {
         for (text, expected) in [
             (&b"definition user {}"[..], "is a schema, not a list of relationships"),
-            (b"PK\x03\x04 and so on", "a ZIP archive or a workbook"),
+            (b"PK\x03\x04\x14\0 and so on", "save the file as plain text in UTF-8"),
             (b"schema: x\nrelationships: [1]", "line 2: a relationship must be a string"),
             (b"nonsense", "line 1: \"nonsense\" is not a relationship"),
         ] {
