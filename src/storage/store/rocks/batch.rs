@@ -93,18 +93,18 @@ impl<'a> RocksBatch<'a> {
         }
     }
 
-    /// Adds a version of the tuple at `position` of the overlay, and notes it there and in the index of expirations.
+    /// Adds a version of the tuple in `slot` of the overlay, and notes it there and in the index of expirations.
     fn add_version(
         &mut self,
-        position: usize,
+        slot: usize,
         store: StoreId,
         at: Revision,
         key: &TupleKey,
         what: Option<&Qualifiers>,
         value: &[u8],
     ) {
-        self.tuples.add_version(Some(position), store, at, key, value);
-        let before = std::mem::replace(self.tuples.live(position), what.map(|qualifiers| (at, qualifiers.clone())));
+        self.tuples.add_version(Some(slot), store, at, key, value);
+        let before = std::mem::replace(self.tuples.live(slot), what.map(|qualifiers| (at, qualifiers.clone())));
         if self.expirations {
             let entry = |(at, qualifiers): (Revision, &Qualifiers)| {
                 let version = || keys::tuple_key(store, ScanOrder::ByResource, key, at);
@@ -179,11 +179,11 @@ impl StateBatch for RocksBatch<'_> {
         if !self.deleted.is_empty() && self.tuples.find(store, key).is_none() {
             self.remember_deleted();
         }
-        let (position, is_new) = self.tuples.find_or_add_near(1, store, key);
+        let (slot, is_new) = self.tuples.find_or_add_near(1, store, key);
         if is_new {
-            *self.tuples.live(position) = mvcc::newest(self.generation.db(), store, key, LATEST, StorageTier::Disk)?;
+            *self.tuples.live(slot) = mvcc::newest(self.generation.db(), store, key, LATEST, StorageTier::Disk)?;
         }
-        Ok(self.tuples.live(position).clone())
+        Ok(self.tuples.live(slot).clone())
     }
 
     fn other_values(
@@ -230,7 +230,7 @@ impl StateBatch for RocksBatch<'_> {
 
     fn fetch(&mut self, keys: &mut dyn Iterator<Item = (StoreId, &TupleKey)>) -> Result<(), StoreError> {
         self.remember_deleted();
-        self.tuples.fetch(&self.generation, keys)?;
+        self.tuples.prefetch(&self.generation, keys)?;
         if self.batch.is_empty() {
             // Most tuples are fetched in order to be written: in both orders, and to the changelog.
             self.batch = WriteBatch::with_capacity_bytes(USUAL_BATCH_BYTES + 3 * self.tuples.key_bytes());
@@ -311,8 +311,8 @@ impl StateBatch for RocksBatch<'_> {
     ) -> Result<(), StoreError> {
         let value = values::encode_version(qualifiers, time)?;
         self.order.note(at);
-        let (position, _) = self.tuples.find_or_add_near(0, store, key);
-        self.add_version(position, store, at, key, qualifiers, &value);
+        let (slot, _) = self.tuples.find_or_add_near(0, store, key);
+        self.add_version(slot, store, at, key, qualifiers, &value);
         Ok(())
     }
 
@@ -328,7 +328,7 @@ impl StateBatch for RocksBatch<'_> {
         let tombstone = values::encode_version(None, None)?;
         for key in &keys {
             match self.tuples.find(store, key) {
-                Some(position) => self.add_version(position, store, at, key, None, &tombstone),
+                Some(slot) => self.add_version(slot, store, at, key, None, &tombstone),
                 None => self.tuples.add_version(None, store, at, key, &tombstone),
             }
         }

@@ -1,9 +1,10 @@
-//! Holds in memory the tuples that a write batch has read and written, so that the batch sees its own writes. The key
-//! of a tuple is encoded and sorted once in each order (by resource and by subject), into buffers that
-//! the next batch uses again.
+//! Keeps in memory the tuples that a write batch has read and written, so that the batch sees its own writes.
 //!
-//! The state machine looks tuples up in the order in which it has fetched them. So the overlay first tries the position
-//! after the previous look-up, and only then its hash table.
+//! The overlay has two lists. A *slot* has the newest version of one tuple. A *pending version* is a write that has yet to enter
+//! the batch. Keys are encoded once, into buffers that the next batch uses again.
+//!
+//! The state machine looks tuples up in the order in which it has prefetched them. So a look-up first tries the slot after the
+//! previous one, and only then the hash table.
 
 use std::hash::BuildHasher as _;
 
@@ -21,164 +22,174 @@ use super::shared_iterator::SharedIterator;
 
 #[derive(Default)]
 pub(super) struct TupleOverlay {
-    /// The key by resource that seeks the newest version of each known tuple.
-    keys: ByteList,
-    known: Vec<KnownTuple>,
-    /// Positions by the hash of their keys; where a hash is taken, by the next free number. Never iterated.
-    positions: HashMap<u64, usize>,
-    /// The position of the previous look-up.
-    previous: usize,
-    /// The new versions: their keys in both orders, and their values.
+    slots: Vec<Slot>,
+    /// For each slot, the key by resource that seeks the tuple's newest version.
+    slot_keys: ByteList,
+    /// Slots by the hash of their keys. A collision takes the next free hash (linear probing). Never iterated.
+    slots_by_hash: HashMap<u64, usize>,
+    previous_slot: usize,
+    /// The pending versions: their keys in both orders, and their values.
     by_resource: ByteList,
     by_subject: ByteList,
     values: ByteList,
-    /// The rank and the position of each new version of a fetched tuple.
-    ranked: Vec<(usize, usize)>,
+    /// The sort rank and the index of each pending version of a prefetched tuple.
+    ranked_versions: Vec<(usize, usize)>,
 }
 
-struct KnownTuple {
+struct Slot {
+    /// `None` if the tuple does not exist.
     live: Option<LiveVersion>,
-    /// Its place in the order of keys, if it was fetched.
-    rank: Option<usize>,
+    /// The place of a prefetched tuple in the order of keys. It saves sorting the keys again for the write.
+    sort_rank: Option<usize>,
+}
+
+enum Search {
+    Found { slot: usize },
+    Absent { free_hash: u64 },
 }
 
 impl TupleOverlay {
-    /// Appends a tuple's key to `keys`, and returns the tuple's position, or else the free number for it in `positions`.
-    fn search(&mut self, store: StoreId, key: &TupleKey) -> Result<usize, u64> {
-        self.keys.push(|bytes| keys::append_tuple_key(bytes, store, ScanOrder::ByResource, key, LATEST));
-        let wanted = self.keys.get(self.known.len());
-        let mut hash = self.positions.hasher().hash_one(wanted);
-        while let Some(&position) = self.positions.get(&hash) {
-            if self.keys.get(position) == wanted {
-                return Ok(position);
+    /// Encodes a tuple's key at the end of `slot_keys`, and searches for it. The caller pops the key, or adds its slot.
+    fn push_key_and_search(&mut self, store: StoreId, key: &TupleKey) -> Search {
+        self.slot_keys.push(|bytes| keys::append_tuple_key(bytes, store, ScanOrder::ByResource, key, LATEST));
+        let encoded = self.slot_keys.get(self.slots.len());
+        let mut hash = self.slots_by_hash.hasher().hash_one(encoded);
+        while let Some(&slot) = self.slots_by_hash.get(&hash) {
+            if self.slot_keys.get(slot) == encoded {
+                return Search::Found { slot };
             }
             hash = hash.wrapping_add(1);
         }
-        Err(hash)
+        Search::Absent { free_hash: hash }
     }
 
-    /// The position of a tuple, if it is known.
+    /// The slot of a tuple, if it has one.
     pub(super) fn find(&mut self, store: StoreId, key: &TupleKey) -> Option<usize> {
-        if self.known.is_empty() {
+        if self.slots.is_empty() {
             return None;
         }
-        let found = self.search(store, key);
-        self.keys.pop();
-        found.ok()
+        let search = self.push_key_and_search(store, key);
+        self.slot_keys.pop();
+        match search {
+            Search::Found { slot } => Some(slot),
+            Search::Absent { .. } => None,
+        }
     }
 
-    /// The position of a tuple, and whether the tuple was unknown. Then it counts as absent until it is set.
+    /// The slot of a tuple, and whether the slot is new. In a new slot, the tuple does not exist.
     pub(super) fn find_or_add(&mut self, store: StoreId, key: &TupleKey) -> (usize, bool) {
-        match self.search(store, key) {
-            Ok(position) => {
-                self.keys.pop();
-                (position, false)
+        match self.push_key_and_search(store, key) {
+            Search::Found { slot } => {
+                self.slot_keys.pop();
+                (slot, false)
             }
-            Err(hash) => {
-                let position = self.known.len();
-                self.positions.insert(hash, position);
-                self.known.push(KnownTuple { live: None, rank: None });
-                (position, true)
+            Search::Absent { free_hash } => {
+                let slot = self.slots.len();
+                self.slots_by_hash.insert(free_hash, slot);
+                self.slots.push(Slot { live: None, sort_rank: None });
+                (slot, true)
             }
         }
     }
 
-    /// Like [`Self::find_or_add`], for a tuple that is probably `step` positions after that of the previous look-up.
-    pub(super) fn find_or_add_near(&mut self, step: usize, store: StoreId, key: &TupleKey) -> (usize, bool) {
-        let guess = self.previous + step;
-        let is_right = guess < self.known.len() && keys::is_key_by_resource(self.keys.get(guess), store, key);
-        let found = if is_right { (guess, false) } else { self.find_or_add(store, key) };
-        self.previous = found.0;
-        found
+    /// Like [`Self::find_or_add`], for a tuple that is probably `offset` slots after that of the previous call.
+    pub(super) fn find_or_add_near(&mut self, offset: usize, store: StoreId, key: &TupleKey) -> (usize, bool) {
+        let guess = self.previous_slot + offset;
+        let is_hit = guess < self.slots.len() && keys::is_key_by_resource(self.slot_keys.get(guess), store, key);
+        let (slot, is_new) = if is_hit { (guess, false) } else { self.find_or_add(store, key) };
+        self.previous_slot = slot;
+        (slot, is_new)
     }
 
-    /// The length of the keys of all known tuples.
+    /// The total length of the keys of all slots.
     pub(super) fn key_bytes(&self) -> usize {
-        self.keys.total_bytes()
+        self.slot_keys.total_bytes()
     }
 
-    /// The newest version of the tuple at `position`.
-    pub(super) fn live(&mut self, position: usize) -> &mut Option<LiveVersion> {
-        &mut self.known[position].live
+    /// The newest version of the tuple in `slot`.
+    pub(super) fn live(&mut self, slot: usize) -> &mut Option<LiveVersion> {
+        &mut self.slots[slot].live
     }
 
-    /// Reads those of `wanted` that are unknown.
-    pub(super) fn fetch(
+    /// Reads those of `tuples` that have no slot yet from the database, in the order of their keys.
+    pub(super) fn prefetch(
         &mut self,
-        generation: &DatabaseInstance,
-        wanted: &mut dyn Iterator<Item = (StoreId, &TupleKey)>,
+        database: &DatabaseInstance,
+        tuples: &mut dyn Iterator<Item = (StoreId, &TupleKey)>,
     ) -> Result<(), StoreError> {
-        let first = self.known.len();
-        for (store, key) in wanted {
+        let first_new = self.slots.len();
+        for (store, key) in tuples {
             self.find_or_add(store, key);
         }
-        let sorted = self.keys.sorted(first..self.keys.len());
-        if sorted.is_empty() {
+        let sorted_slots = self.slot_keys.sorted(first_new..self.slot_keys.len());
+        if sorted_slots.is_empty() {
             return Ok(());
         }
-        for (rank, position) in (first..).zip(&sorted) {
-            self.known[*position].rank = Some(rank);
+        for (rank, slot) in (first_new..).zip(&sorted_slots) {
+            self.slots[*slot].sort_rank = Some(rank);
         }
-        let mut seeker = SharedIterator::new(generation.db(), ScanOrder::ByResource, StorageTier::Disk);
-        let known = &mut self.known;
-        seeker.newest_of_all(&self.keys, &sorted, &mut |position, live| known[position].live = live)
+        let mut iterator = SharedIterator::new(database.db(), ScanOrder::ByResource, StorageTier::Disk);
+        let slots = &mut self.slots;
+        iterator.newest_of_all(&self.slot_keys, &sorted_slots, &mut |slot, live| slots[slot].live = live)
     }
 
-    /// Adds a version of a tuple, whose position is given if the tuple is known.
+    /// Adds a pending version of a tuple. If the tuple has a `slot`, its encoded key is used again.
     pub(super) fn add_version(
         &mut self,
-        position: Option<usize>,
+        slot: Option<usize>,
         store: StoreId,
         at: Revision,
         key: &TupleKey,
         value: &[u8],
     ) {
-        self.ranked
-            .extend(position.and_then(|position| self.known[position].rank).map(|rank| (rank, self.values.len())));
-        let known = position.map(|position| self.keys.get(position));
-        self.by_resource.push(|bytes| match known {
-            Some(newest) => keys::append_other_version(bytes, newest, at),
+        if let Some(rank) = slot.and_then(|slot| self.slots[slot].sort_rank) {
+            self.ranked_versions.push((rank, self.values.len()));
+        }
+        let slot_key = slot.map(|slot| self.slot_keys.get(slot));
+        self.by_resource.push(|bytes| match slot_key {
+            Some(slot_key) => keys::append_other_version(bytes, slot_key, at),
             None => keys::append_tuple_key(bytes, store, ScanOrder::ByResource, key, at),
         });
         self.by_subject.push(|bytes| keys::append_tuple_key(bytes, store, ScanOrder::BySubject, key, at));
         self.values.push(|bytes| bytes.extend_from_slice(value));
     }
 
-    /// Writes the new versions in the order of their keys: the engine then finds the place of each near that of the previous
-    /// one. Of two writes to one key, the later one stays later, and counts.
-    pub(super) fn write(&mut self, generation: &DatabaseInstance, batch: &mut WriteBatch) {
-        let all = 0..self.values.len();
-        let by_resource = if self.ranked.len() == all.len() {
-            self.ranked.sort_unstable();
-            self.ranked.iter().map(|(_, position)| *position).collect()
+    /// Writes the pending versions in the order of their keys, so that RocksDB inserts each near the previous one. Two writes to
+    /// one key keep their order, so the later one wins.
+    pub(super) fn write(&mut self, database: &DatabaseInstance, batch: &mut WriteBatch) {
+        let versions = 0..self.values.len();
+        let resource_order = if self.ranked_versions.len() == versions.len() {
+            self.ranked_versions.sort_unstable();
+            self.ranked_versions.iter().map(|(_, version)| *version).collect()
         } else {
-            self.by_resource.sorted(all.clone())
+            self.by_resource.sorted(versions.clone())
         };
-        for (family, keys, sorted) in [
-            (Family::TuplesByResource, &self.by_resource, by_resource),
-            (Family::TuplesBySubject, &self.by_subject, self.by_subject.sorted(all)),
+        for (family, keys, order) in [
+            (Family::TuplesByResource, &self.by_resource, resource_order),
+            (Family::TuplesBySubject, &self.by_subject, self.by_subject.sorted(versions)),
         ] {
-            let family = generation.handle(family);
-            for position in sorted {
-                batch.put_cf(family, keys.get(position), self.values.get(position));
+            let family = database.handle(family);
+            for version in order {
+                batch.put_cf(family, keys.get(version), self.values.get(version));
             }
         }
     }
 
-    /// The key by resource and the value of each new version, in the order in which they were added.
+    /// The key by resource and the value of each pending version, in the order in which they were added.
     pub(super) fn versions(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        (0..self.values.len()).map(|position| (self.by_resource.get(position), self.values.get(position)))
+        (0..self.values.len()).map(|version| (self.by_resource.get(version), self.values.get(version)))
     }
 
     /// Empties the overlay for the next batch.
     pub(super) fn recycled(mut self) -> Self {
-        let Self { keys, known, positions, previous, by_resource, by_subject, values, ranked } = &mut self;
-        positions.clear();
-        positions.shrink_to(kept_capacity(known.len()));
-        *previous = 0;
-        recycle(known);
-        recycle(ranked);
-        [keys, by_resource, by_subject, values].into_iter().for_each(ByteList::recycle);
+        let Self { slots, slot_keys, slots_by_hash, previous_slot, by_resource, by_subject, values, ranked_versions } =
+            &mut self;
+        slots_by_hash.clear();
+        slots_by_hash.shrink_to(kept_capacity(slots.len()));
+        *previous_slot = 0;
+        recycle(slots);
+        recycle(ranked_versions);
+        [slot_keys, by_resource, by_subject, values].into_iter().for_each(ByteList::recycle);
         self
     }
 }
