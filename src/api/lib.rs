@@ -6,7 +6,7 @@
 
 pub use connection_auth::proving_nodes;
 pub use key_binding::{ServedCall, served_calls};
-pub use per_key::{KeyServices, PerKey, serve_per_key};
+pub use per_key::{KeyServices, KeyServicesProvider, serve_per_key};
 pub use problems::{Observer, ProblemKind, divergence, find_problems, is_outage, mixed_clusters, warnings_of};
 pub use quorate_convert::{from_json_text, to_json_text, to_status};
 pub use quorum::{confirmed_leader, is_current};

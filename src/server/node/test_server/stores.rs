@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use quorate_api::{KeyServices, PerKey};
+use quorate_api::{KeyServices, KeyServicesProvider};
 use quorate_core::model::{Error, ErrorCode};
 use quorate_service::Services;
 use quorate_storage::store::MemoryStore;
@@ -57,7 +57,7 @@ impl TestStores {
     }
 }
 
-impl PerKey for TestStores {
+impl KeyServicesProvider for TestStores {
     fn services(&self, key: &str) -> Result<Arc<KeyServices>, Error> {
         let hash = *blake3::hash(key.as_bytes()).as_bytes();
         let table = &mut *self.table.lock();
