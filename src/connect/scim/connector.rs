@@ -27,7 +27,7 @@ use super::batch::Batch;
 use super::directory::{Directory, RowId, SubjectState};
 use super::leavers::{Leavers, RevocationApi};
 use super::message::{ScimError, ScimRequest, ScimResponse, shown};
-use super::operations::{Operations, check_version, is_write, split};
+use super::operations::{Operations, check_version, is_write, split_path};
 use super::position::{LINEAGE, ScimPosition};
 use super::server::{Job, ScimEndpoint, Server, StoredState};
 use super::tables::{ScimTables, restore, row_of, table_and_key};
@@ -366,7 +366,7 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi + AdoptionApi> Session<'_,
 
     /// The id of the user that `request` deletes.
     fn deleted_user(&self, request: &ScimRequest) -> Option<String> {
-        let (endpoint, id) = split(&request.path);
+        let (endpoint, id) = split_path(&request.path);
         let user = self.directory.get(id?).filter(|resource| resource.kind() == ResourceKind::User)?;
         let is_deletion =
             request.method == Method::DELETE && endpoint.eq_ignore_ascii_case(ResourceKind::User.endpoint());
@@ -420,10 +420,10 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi + AdoptionApi> Session<'_,
     fn perform(&mut self, job: Job) -> Performed {
         let mut operations = self.operations();
         let result = operations.perform(&job.request);
-        let Operations { warning, written, .. } = operations;
+        let Operations { warning, written_id, .. } = operations;
         self.record(&job.request, &result, warning);
-        let is_write = written.is_some() || (result.is_ok() && is_write(&job.request));
-        let subjects = written.map(|id| self.subjects_of(&id)).unwrap_or_default();
+        let is_write = written_id.is_some() || (result.is_ok() && is_write(&job.request));
+        let subjects = written_id.map(|id| self.subjects_of(&id)).unwrap_or_default();
         Performed { job, response: result.unwrap_or_else(ScimResponse::from), is_write, subjects }
     }
 

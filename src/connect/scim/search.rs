@@ -126,7 +126,7 @@ impl Operations<'_> {
     }
 
     fn location(&self, id: &str) -> Option<String> {
-        Some(format!("{}/{}/{id}", self.base, self.directory.get(id)?.kind().endpoint()))
+        Some(format!("{}/{}/{id}", self.base_url, self.directory.get(id)?.kind().endpoint()))
     }
 
     fn with_members(&self, id: &str, resource: &Resource) -> Value {

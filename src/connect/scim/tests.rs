@@ -75,7 +75,7 @@ impl Provider {
         self.version += 1;
         let mut operations = Operations::new(&mut self.directory, &self.tables, "/v2", self.version);
         let response = operations.perform(request);
-        let is_deactivated = operations.written.is_some();
+        let is_deactivated = operations.written_id.is_some();
         let changed = self.directory.take_changed();
         assert!(response.is_ok() || is_deactivated || changed.is_empty(), "{response:?} changed {changed:?}");
         self.rows.extend(changed.into_iter().map(|row| (row.clone(), self.tables.change(&self.directory, &row, 1))));
