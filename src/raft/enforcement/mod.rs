@@ -113,7 +113,11 @@ impl EnforcementPoints {
         });
         tasks::spawn(renewals::forward_renewals(Arc::downgrade(&points), waiting));
         tasks::spawn(leases::fence_silent_points(Arc::downgrade(&points)));
-        tasks::spawn(nodes::follow_cluster(Arc::downgrade(&points), points.leader.clone(), points.retired.clone()));
+        tasks::spawn(nodes::track_leadership_and_removals(
+            Arc::downgrade(&points),
+            points.leader.clone(),
+            points.retired.clone(),
+        ));
         points
     }
 

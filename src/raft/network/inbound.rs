@@ -540,7 +540,7 @@ impl PeerService for PeerServer {
     async fn read_index(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
         let replica = self.open_as(request.get_ref(), MessageKind::ReadIndex)?;
         let envelope @ Envelope { from, traceparent, payload, .. } = request.get_ref();
-        replica.points().note_read_index_request(NodeId(*from), process_of(envelope));
+        replica.points().record_read_index_request(NodeId(*from), process_of(envelope));
         let span = continued(*from, traceparent, "confirm for another node");
         // Learners and earlier versions send no vote.
         let asker = codec::decode(payload).ok().map(|vote| AskerVote {
