@@ -43,7 +43,7 @@ pub(crate) struct CallRecord {
     /// The answer to a gateway whose request stands for no query.
     pub(crate) answer: Option<CheckAnswer>,
     /// Whether a gateway lets the request pass whatever is decided, since another system decides.
-    pub(crate) is_shadow: bool,
+    pub(crate) is_in_shadow_mode: bool,
     pub(crate) consistency: Option<&'static str>,
     pub(crate) index: Option<u64>,
     pub(crate) is_forwarded: bool,
@@ -199,7 +199,7 @@ impl Shared {
     /// Notes the decision about a gateway's request.
     pub(crate) fn note_gate_decision(&self, original: &OriginalRequest<'_>, decision: &GateDecision) {
         let Some(log) = self.audit_log() else { return };
-        let (own, is_shadow) = match decision {
+        let (own, is_in_shadow_mode) = match decision {
             GateDecision::Allowed(Grant::Elsewhere(Some(own))) => (&**own, true),
             own => (own, false),
         };
@@ -232,7 +232,7 @@ impl Shared {
             let path = original.target.split('?').next().unwrap_or_default();
             let request = HttpRequest { method: cut(original.method), host: original.host.map(cut), path: cut(path) };
             let why = why.filter(|_| record.query.is_none() || matches!(own, GateDecision::Unavailable(_)));
-            let mode = is_shadow.then(|| GatewayRequest::SHADOW.to_owned());
+            let mode = is_in_shadow_mode.then(|| GatewayRequest::SHADOW.to_owned());
             let gateway = GatewayRequest { request, why: why.map(|why| cut(why)), mode };
             let what = match &record.query {
                 Some(query) => {
@@ -243,7 +243,7 @@ impl Shared {
             };
             record.adopt_request_id(original.headers);
             record.what = Some(Box::new(what));
-            record.is_shadow = is_shadow;
+            record.is_in_shadow_mode = is_in_shadow_mode;
         });
     }
 }

@@ -50,7 +50,7 @@ impl Edge {
     /// Like [`Edge::connect`], for an edge whose gateways are in shadow mode for the types that other edges enforce: they
     /// let requests pass, and say what the edge would have decided. Other answers are those of any edge.
     pub fn connect_in_shadow(settings: Settings) -> Result<Self, Error> {
-        Self::connect_with(settings, ConnectOptions { is_shadow: true, ..ConnectOptions::default() })
+        Self::connect_with(settings, ConnectOptions { is_in_shadow_mode: true, ..ConnectOptions::default() })
     }
 
     /// Like [`Edge::connect`], with further settings.

@@ -67,7 +67,7 @@ impl LeaseSession {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             successor_of: predecessor.and_then(Predecessor::ended).unwrap_or_default(),
             folder_of: predecessor.map_or(0, |predecessor| predecessor.instance),
-            shadow: shared.is_shadow,
+            shadow: shared.is_in_shadow_mode,
             max_staleness_ms: u64::try_from(max_staleness).unwrap_or(u64::MAX),
         }));
     }

@@ -18,7 +18,7 @@ pub struct ConnectOptions {
     /// Certificates that can be rotated while the edge runs. They replace the TLS settings of endpoints with `https`.
     pub tls: Option<ClientTls>,
     /// See [`Edge::connect_in_shadow`](crate::Edge::connect_in_shadow).
-    pub is_shadow: bool,
+    pub is_in_shadow_mode: bool,
     /// Whether a stopping edge that no other edge follows deletes its copy on disk, and then leaves the cluster for good.
     /// Otherwise an edge with [`Settings::max_staleness`] and a directory stays registered for that time.
     pub leaves_on_stop: bool,

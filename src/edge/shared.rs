@@ -47,7 +47,7 @@ pub(crate) struct Shared {
     pub(crate) settings: Settings,
     pub(crate) instance: u64,
     /// Whether this edge's gateways are in shadow mode for the types that other edges enforce.
-    pub(crate) is_shadow: bool,
+    pub(crate) is_in_shadow_mode: bool,
     /// Replaced when the edge follows another history: the indexes of two cannot be compared.
     pub(crate) point: ArcSwap<EnforcementPoint>,
     pub(crate) state: ArcSwapOption<State>,
@@ -94,12 +94,12 @@ impl Shared {
     pub(crate) fn new(
         settings: Settings,
         instance: u64,
-        ConnectOptions { tls, is_shadow, leaves_on_stop }: ConnectOptions,
+        ConnectOptions { tls, is_in_shadow_mode, leaves_on_stop }: ConnectOptions,
         samples: mpsc::Sender<SampledAnswer>,
     ) -> Self {
         Self {
             instance,
-            is_shadow,
+            is_in_shadow_mode,
             ceiling_ms: AtomicU64::new(DEFAULT_CEILING_MS),
             point: ArcSwap::default(),
             state: ArcSwapOption::empty(),

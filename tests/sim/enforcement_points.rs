@@ -203,7 +203,7 @@ impl Process {
             version: String::new(),
             successor_of: None,
             max_staleness: None,
-            is_shadow: false,
+            is_in_shadow_mode: false,
         };
         self.say(to, PointMessage::Register(point));
     }

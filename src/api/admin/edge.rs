@@ -206,7 +206,7 @@ fn to_point_message(request: wire::FollowRequest) -> Result<PointMessage, Error>
             name: PointName::new(&point.name)?,
             successor_of: to_predecessor(&point),
             version: point.version,
-            is_shadow: point.shadow,
+            is_in_shadow_mode: point.shadow,
             max_staleness: NonZeroU64::new(point.max_staleness_ms).map(|age| Duration::from_millis(age.get())),
         })),
         Some(RequestMessage::Renew(wire::RenewLease { number, confirmed, clock_jump_ms })) => {

@@ -24,8 +24,8 @@ pub(super) struct DownstreamEdge {
     pub(super) key: Arc<str>,
     /// The greatest age of the state by which it decides without a lease.
     pub(super) max_staleness: Option<Duration>,
-    /// Whether it is in shadow by itself.
-    pub(super) is_shadow: bool,
+    /// Whether it is in shadow mode by itself.
+    pub(super) is_in_shadow_mode: bool,
     /// The jump of its clock that it distrusts; 0 for none.
     pub(super) clock_jump_ms: i64,
 }
@@ -193,7 +193,7 @@ impl Registry {
                 lease_left_ms: u32::try_from(left.as_millis()).unwrap_or(u32::MAX),
                 fenced: false,
                 node: 0,
-                shadow: member.is_shadow,
+                shadow: member.is_in_shadow_mode,
                 clock_jump_ms: member.clock_jump_ms,
                 max_staleness_ms: member
                     .max_staleness
@@ -219,7 +219,7 @@ mod tests {
             questions: Arc::new([]),
             key: "key".into(),
             max_staleness: Some(hour),
-            is_shadow: false,
+            is_in_shadow_mode: false,
             clock_jump_ms: 0,
         };
         let mut registry = Registry { members: BTreeMap::from([(7, follower)]), lease: second, ..Registry::default() };

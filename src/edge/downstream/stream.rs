@@ -425,7 +425,7 @@ impl ConfirmationReceiver {
                                  write would wait for this one; start this one with --max-staleness, too, or follow \
                                  a node";
         let successor_of = to_predecessor(&register);
-        let RegisterPoint { name, instance, version, max_staleness_ms, shadow: is_shadow, .. } = register;
+        let RegisterPoint { name, instance, version, max_staleness_ms, shadow: is_in_shadow_mode, .. } = register;
         let wanted = Some(max_staleness_ms).filter(|age| *age > 0).map(Duration::from_millis);
         let agreed_staleness = self.shared.agreed_staleness();
         if agreed_staleness.is_some() && wanted.is_none() {
@@ -441,7 +441,8 @@ impl ConfirmationReceiver {
         let key_limits = &self.follow.key_limits;
         let key = Arc::clone(&key_limits.key);
         let name = PointName::new(&name)?;
-        let member = DownstreamEdge { name, version, questions, key, max_staleness, is_shadow, clock_jump_ms: 0 };
+        let member =
+            DownstreamEdge { name, version, questions, key, max_staleness, is_in_shadow_mode, clock_jump_ms: 0 };
         let mut registry = self.shared.downstream.registry();
         let point = self.shared.point.load();
         let at = registry.register(&point, instance, member, successor_of, key_limits, clock::now())?;

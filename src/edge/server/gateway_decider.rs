@@ -64,7 +64,7 @@ impl Decide for GatewayDecider {
             Some(subject) => state.modes.of(resource_type, subject),
             None => state.modes.of_unknown(resource_type),
         });
-        if self.0.is_shadow && mode == EnforcementMode::Enforce { EnforcementMode::Shadow } else { mode }
+        if self.0.is_in_shadow_mode && mode == EnforcementMode::Enforce { EnforcementMode::Shadow } else { mode }
     }
 
     fn language(&self) -> Language {
@@ -187,10 +187,10 @@ mod tests {
 
     #[tokio::test]
     async fn an_edge_connected_in_shadow_shadows_its_gateways_and_still_denies_checks() {
-        for (is_shadow, mode) in [(false, EnforcementMode::Enforce), (true, EnforcementMode::Shadow)] {
+        for (is_in_shadow_mode, mode) in [(false, EnforcementMode::Enforce), (true, EnforcementMode::Shadow)] {
             let node = Node::start().await;
             let settings = Settings::new("test", vec!["document#view".parse().expect("valid")], node.endpoints.clone());
-            let edge = if is_shadow { Edge::connect_in_shadow(settings) } else { Edge::connect(settings) };
+            let edge = if is_in_shadow_mode { Edge::connect_in_shadow(settings) } else { Edge::connect(settings) };
             let edge = edge.expect("it begins");
             let gateway = GatewayDecider(Arc::clone(&edge.shared));
             let document = TypeName::new("document").expect("valid");
@@ -199,7 +199,7 @@ mod tests {
 
             let mut stream = node.stream().await;
             let (_, registration) = stream.begin(5, &["document:a#viewer@user:tom"]).await;
-            assert_eq!(registration.shadow, is_shadow, "the cluster learns the mode");
+            assert_eq!(registration.shadow, is_in_shadow_mode, "the cluster learns the mode");
             stream.grant().await;
             edge.ready().await;
             assert_eq!(gateway.mode(&document, None), mode);

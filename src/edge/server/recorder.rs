@@ -134,7 +134,7 @@ impl Audit {
             None => self.log.write_later(None, &[call_line()]),
             Some(decisions) => {
                 // Where another system decides, failures of this edge must not matter.
-                let is_required = decisions.is_required() && !record.is_shadow;
+                let is_required = decisions.is_required() && !record.is_in_shadow_mode;
                 let lines = self.log.lines_of(decisions, call_line);
                 if !is_required {
                     self.log.write_later(None, &lines);

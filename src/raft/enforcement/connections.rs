@@ -36,14 +36,14 @@ pub type SharedDeliveryState = Arc<Mutex<DeliveryState>>;
 #[derive(Debug, Clone)]
 struct LocalPoint {
     store: StoreId,
-    account: SharedDeliveryState,
+    delivery: SharedDeliveryState,
     /// Whether it decides only by the updates in its scope: then it need not confirm changes outside of it.
     is_scoped: bool,
     /// The connection whose messages count: the last one.
     connection: u64,
     /// Whether that connection has ended.
-    is_gone: bool,
-    is_shadow: bool,
+    is_disconnected: bool,
+    is_in_shadow_mode: bool,
     /// The jump of its clock that it distrusts; 0 for none.
     clock_jump_ms: i64,
 }
@@ -51,8 +51,8 @@ struct LocalPoint {
 impl LocalPoint {
     /// The index of the state by which it decides.
     fn decides_by(&self) -> u64 {
-        let account = self.account.lock();
-        if self.is_scoped { account.decides_by() } else { account.confirmed() }
+        let delivery = self.delivery.lock();
+        if self.is_scoped { delivery.decides_by() } else { delivery.confirmed() }
     }
 }
 
@@ -67,25 +67,25 @@ impl LocalPoints {
         self.awaited.subscribe()
     }
 
-    pub(super) fn shadows(&self) -> Vec<u64> {
-        self.points.lock().iter().filter(|(_, known)| known.is_shadow).map(|(instance, _)| *instance).collect()
+    pub(super) fn in_shadow_mode(&self) -> Vec<u64> {
+        self.points.lock().iter().filter(|(_, point)| point.is_in_shadow_mode).map(|(instance, _)| *instance).collect()
     }
 
     /// The points whose wall clock has jumped and that do not trust the new time yet, each with that jump.
     pub(super) fn clock_jumps(&self) -> Vec<(u64, i64)> {
         let points = self.points.lock();
-        points.iter().map(|(instance, known)| (*instance, known.clock_jump_ms)).filter(|(_, jump)| *jump != 0).collect()
+        points.iter().map(|(instance, point)| (*instance, point.clock_jump_ms)).filter(|(_, jump)| *jump != 0).collect()
     }
 
     /// Informs the points of the revisions that writes wait for. Returns their confirmations as soon as all have
     /// confirmed, or after a time limit.
     pub(super) async fn ask(&self, awaited: &[(StoreId, Revision)]) -> Confirmations {
         let mut changed = self.changed.subscribe();
-        self.awaited.send_if_modified(|known| {
-            let is_new = |(store, at): &&(StoreId, Revision)| known.get(store).is_none_or(|known| known < at);
+        self.awaited.send_if_modified(|by_store| {
+            let is_new = |(store, at): &&(StoreId, Revision)| by_store.get(store).is_none_or(|previous| previous < at);
             let new: Vec<(StoreId, Revision)> = awaited.iter().filter(is_new).copied().collect();
             if !new.is_empty() {
-                Arc::make_mut(known).extend(new);
+                Arc::make_mut(by_store).extend(new);
             }
             // No notification: a task that still has to read this entry for a point checks the awaited revisions afterwards.
             false
@@ -112,8 +112,8 @@ impl LocalPoints {
     fn has_unasked(&self, awaited: &[(StoreId, Revision)]) -> bool {
         let points = self.points.lock();
         awaited.iter().any(|(store, at)| {
-            let mut here = points.values().filter(|known| known.store == *store && !known.is_gone);
-            here.any(|known| known.account.lock().is_unasked(at.index()))
+            let mut here = points.values().filter(|point| point.store == *store && !point.is_disconnected);
+            here.any(|point| point.delivery.lock().is_unasked(at.index()))
         })
     }
 
@@ -122,8 +122,8 @@ impl LocalPoints {
         let points = self.points.lock();
         let mut behind = Vec::new();
         for (store, at) in awaited {
-            let here = points.values().filter(|known| known.store == *store && !known.is_gone);
-            behind.extend(here.filter(|known| known.decides_by() < at.index()).map(|it| (it.clone(), at.index())));
+            let here = points.values().filter(|point| point.store == *store && !point.is_disconnected);
+            behind.extend(here.filter(|point| point.decides_by() < at.index()).map(|it| (it.clone(), at.index())));
         }
         behind
     }
@@ -132,9 +132,9 @@ impl LocalPoints {
         let points = self.points.lock();
         let mut found = Confirmations { points: Vec::new(), complete: true };
         for (store, at) in awaited {
-            for (instance, known) in points.iter().filter(|(_, known)| known.store == *store) {
-                let decides_by = known.decides_by();
-                found.complete &= known.is_gone || decides_by >= at.index();
+            for (instance, point) in points.iter().filter(|(_, point)| point.store == *store) {
+                let decides_by = point.decides_by();
+                found.complete &= point.is_disconnected || decides_by >= at.index();
                 found.points.push((*instance, decides_by));
             }
         }
@@ -144,14 +144,14 @@ impl LocalPoints {
     fn change(&self, change: impl FnOnce(&mut BTreeMap<u64, LocalPoint>)) {
         let mut points = self.points.lock();
         change(&mut points);
-        let connected = points.values().filter(|known| !known.is_gone).count();
+        let connected = points.values().filter(|point| !point.is_disconnected).count();
         METRICS.points.connected.set(i64::try_from(connected).unwrap_or(i64::MAX));
         drop(points);
-        self.moved();
+        self.notify_progress();
     }
 
     /// Notifies that a point decides by a later state.
-    fn moved(&self) {
+    fn notify_progress(&self) {
         self.changed.send_modify(|count| *count += 1);
     }
 }
@@ -162,7 +162,7 @@ pub struct PointConnection {
     store: StoreId,
     instance: u64,
     registered_at: Revision,
-    account: SharedDeliveryState,
+    delivery: SharedDeliveryState,
     connection: u64,
 }
 
@@ -175,46 +175,53 @@ impl PointConnection {
         store: StoreId,
         instance: u64,
         registered_at: Revision,
-        account: SharedDeliveryState,
+        delivery: SharedDeliveryState,
         is_scoped: bool,
-        is_shadow: bool,
+        is_in_shadow_mode: bool,
     ) -> Self {
         let connection = rand::random();
-        points.here.change(|known| {
+        points.here.change(|by_instance| {
             // Confirmations over an earlier connection still count.
-            let confirmed = known.get(&instance).map_or(0, |known| known.account.lock().confirmed());
-            account.lock().confirm(confirmed);
-            let account = Arc::clone(&account);
-            let point =
-                LocalPoint { store, account, is_scoped, connection, is_gone: false, is_shadow, clock_jump_ms: 0 };
-            known.insert(instance, point);
+            let confirmed = by_instance.get(&instance).map_or(0, |point| point.delivery.lock().confirmed());
+            delivery.lock().confirm(confirmed);
+            let delivery = Arc::clone(&delivery);
+            let point = LocalPoint {
+                store,
+                delivery,
+                is_scoped,
+                connection,
+                is_disconnected: false,
+                is_in_shadow_mode,
+                clock_jump_ms: 0,
+            };
+            by_instance.insert(instance, point);
         });
-        Self { points, store, instance, registered_at, account, connection }
+        Self { points, store, instance, registered_at, delivery, connection }
     }
 
     /// Records that the point no longer answers from any state before `index`.
     pub fn confirm(&self, index: u64) {
-        let index = self.at_most(index);
-        let mut account = self.account.lock();
+        let index = self.clamp_to_applied(index);
+        let mut delivery = self.delivery.lock();
         // Each renewal repeats what was confirmed before.
-        let is_more = index > account.confirmed();
-        account.confirm(index);
-        drop(account);
-        if is_more {
-            self.points.here.moved();
+        let is_later = index > delivery.confirmed();
+        delivery.confirm(index);
+        drop(delivery);
+        if is_later {
+            self.points.here.notify_progress();
         }
     }
 
     /// Records the jump of its clock that the point distrusts; 0 for none.
     pub fn record_clock_jump(&self, clock_jump_ms: i64) {
-        if let Some(known) = self.points.here.points.lock().get_mut(&self.instance) {
-            known.clock_jump_ms = clock_jump_ms;
+        if let Some(point) = self.points.here.points.lock().get_mut(&self.instance) {
+            point.clock_jump_ms = clock_jump_ms;
         }
     }
 
     /// Notifies waiting writes that the point's delivery state has advanced.
-    pub fn moved(&self) {
-        self.points.here.moved();
+    pub fn notify_progress(&self) {
+        self.points.here.notify_progress();
     }
 
     /// Asks the leader for a lease.
@@ -222,7 +229,7 @@ impl PointConnection {
         self.confirm(confirmed);
         let instance = self.instance;
         let registered_at = self.registered_at;
-        self.points.renew(Renewal { instance, registered_at, confirmed: self.at_most(confirmed) }).await
+        self.points.renew(Renewal { instance, registered_at, confirmed: self.clamp_to_applied(confirmed) }).await
     }
 
     /// Removes the point, which allows nothing any more.
@@ -231,37 +238,38 @@ impl PointConnection {
     }
 
     /// Records that the connection has ended. The point's confirmations still count until this value is dropped.
-    /// Returns whether the point may still turn out to decide by a later state: only a scoped point can.
-    pub fn gone(&self) -> bool {
-        let mut may_say_more = false;
-        self.points.here.change(|known| {
-            if let Some(known) = known.get_mut(&self.instance).filter(|known| known.connection == self.connection) {
-                known.is_gone = true;
-                may_say_more = known.is_scoped;
+    /// Returns whether the point is scoped: only then can this node confirm later entries for it.
+    pub fn mark_disconnected(&self) -> bool {
+        let mut is_scoped = false;
+        self.points.here.change(|by_instance| {
+            if let Some(point) = by_instance.get_mut(&self.instance).filter(|point| point.connection == self.connection)
+            {
+                point.is_disconnected = true;
+                is_scoped = point.is_scoped;
             }
         });
-        may_say_more
+        is_scoped
     }
 
     /// Whether this connection still speaks for the point: it is registered, and has not connected again.
-    pub fn counts(&self) -> bool {
-        let is_last = |known: &LocalPoint| known.connection == self.connection;
+    pub fn speaks_for_point(&self) -> bool {
+        let is_last = |point: &LocalPoint| point.connection == self.connection;
         self.points.table().is_registered(self.instance, self.registered_at)
             && self.points.here.points.lock().get(&self.instance).is_some_and(is_last)
     }
 
     /// Limits a confirmed index to what this node has applied. No point can have a later state, and a point that claims
     /// one would seem to decide by future writes.
-    fn at_most(&self, index: u64) -> u64 {
+    fn clamp_to_applied(&self, index: u64) -> u64 {
         index.min(self.points.applied().index())
     }
 }
 
 impl Drop for PointConnection {
     fn drop(&mut self) {
-        self.points.here.change(|known| {
-            if known.get(&self.instance).is_some_and(|known| known.connection == self.connection) {
-                known.remove(&self.instance);
+        self.points.here.change(|by_instance| {
+            if by_instance.get(&self.instance).is_some_and(|point| point.connection == self.connection) {
+                by_instance.remove(&self.instance);
             }
         });
     }
@@ -276,17 +284,17 @@ mod tests {
         let here = LocalPoints::default();
         let store = StoreId::new(3);
         let at = Revision::new(7);
-        let account: SharedDeliveryState = Arc::new(Mutex::new(DeliveryState::from(5)));
-        let known = LocalPoint {
+        let delivery: SharedDeliveryState = Arc::new(Mutex::new(DeliveryState::from(5)));
+        let point = LocalPoint {
             store,
-            account: Arc::clone(&account),
+            delivery: Arc::clone(&delivery),
             is_scoped: true,
             connection: 1,
-            is_gone: false,
-            is_shadow: false,
+            is_disconnected: false,
+            is_in_shadow_mode: false,
             clock_jump_ms: 0,
         };
-        here.points.lock().insert(1, known);
+        here.points.lock().insert(1, point);
         let mut awaited = here.awaited();
         let mut ask = async || {
             let complete = here.ask(&[(store, at)]).await.complete;
@@ -295,11 +303,11 @@ mod tests {
             (is_woken, complete)
         };
         assert_eq!(ask().await, (false, false), "it looks when it has read the entry");
-        account.lock().read(7);
+        delivery.lock().read(7);
         assert_eq!(ask().await, (true, false));
-        account.lock().ask(7);
+        delivery.lock().ask(7);
         assert_eq!(ask().await, (false, false), "the point was asked");
-        account.lock().confirm(7);
+        delivery.lock().confirm(7);
         assert_eq!(ask().await, (false, true));
     }
 }

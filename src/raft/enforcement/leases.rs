@@ -76,7 +76,7 @@ impl EnforcementPoints {
             PointRequest::End { store, instance } => codec::encode(&self.end(store, instance).await),
             PointRequest::Applied { at, timeout } => codec::encode(&self.has_applied(at, monotonic() + timeout).await),
             PointRequest::Silence { node_id, at } => codec::encode(&self.silence(node_id, at).await),
-            PointRequest::Shadows => codec::encode(&self.here.shadows()),
+            PointRequest::InShadowMode => codec::encode(&self.here.in_shadow_mode()),
             PointRequest::ClockJumps => codec::encode(&self.here.clock_jumps()),
             PointRequest::RequireIfStale { at, ceiling } => {
                 codec::encode(&self.replica_age.require_if_stale(at, ceiling))

@@ -43,9 +43,9 @@ pub(crate) enum PointRequest {
     /// To the leader: report for how long a node has been given no read index before an entry. The answer is
     /// [`NodeSilence`].
     Silence { node_id: NodeId, at: Revision },
-    /// To any node: report which of its points are in shadow by themselves. The answer is a
+    /// To any node: report which of its points are in shadow mode by themselves. The answer is a
     /// list of instance numbers.
-    Shadows,
+    InShadowMode,
     /// To any node: report which of its points doubt a jump of their clock. The answer is a list of instance numbers, each
     /// with the jump in milliseconds. Earlier versions refuse the query.
     ClockJumps,

@@ -106,9 +106,13 @@ impl EnforcementPoints {
         Err(Error::new(ErrorCode::Unavailable, "no leader could be asked about the enforcement points in time"))
     }
 
-    /// The points that are in shadow by themselves, here and at those of `nodes` that answer.
-    pub async fn shadows(&self, nodes: &BTreeSet<NodeId>) -> BTreeSet<u64> {
-        self.ask_others(nodes, &PointRequest::Shadows).await.into_iter().chain(self.here.shadows()).collect()
+    /// The points that are in shadow mode by themselves, here and at those of `nodes` that answer.
+    pub async fn in_shadow_mode(&self, nodes: &BTreeSet<NodeId>) -> BTreeSet<u64> {
+        self.ask_others(nodes, &PointRequest::InShadowMode)
+            .await
+            .into_iter()
+            .chain(self.here.in_shadow_mode())
+            .collect()
     }
 
     /// The same for the points that distrust a jump of their clock, each with that jump in milliseconds.

@@ -243,7 +243,10 @@ pub(super) fn point_messages(golden: &mut Golden) {
     golden.message::<PointStates>("survey_reply", &Ok(vec![(7, state)]));
     golden.message::<LeaseRemainder>("end_reply", &Ok(timeout));
     golden.message("applied_reply", &true);
-    golden.message("point_report_requests", &[PointRequest::Silence { node_id: NodeId(3), at }, PointRequest::Shadows]);
+    golden.message(
+        "point_report_requests",
+        &[PointRequest::Silence { node_id: NodeId(3), at }, PointRequest::InShadowMode],
+    );
     golden.message::<NodeSilence>("silence_reply", &Ok(timeout));
     golden.message("shadows_reply", &vec![7_u64]);
     golden.message("clock_jumps_request", &PointRequest::ClockJumps);

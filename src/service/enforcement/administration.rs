@@ -159,7 +159,7 @@ impl EnforcementService {
             let states: BTreeMap<u64, PointState> =
                 points.survey(call.store, call.deadline).await?.into_iter().collect();
             let nodes = states.values().map(|state| state.node).collect();
-            let (shadows, clock_jumps) = join(points.shadows(&nodes), points.clock_jumps(&nodes)).await;
+            let (in_shadow_mode, clock_jumps) = join(points.in_shadow_mode(&nodes), points.clock_jumps(&nodes)).await;
             let question = |text: &String| {
                 let (resource_type, permission) = text.split_once('#').unwrap_or((text.as_str(), ""));
                 wire::PointQuestion { resource_type: resource_type.to_owned(), permission: permission.to_owned() }
@@ -177,7 +177,7 @@ impl EnforcementService {
                     fenced: point.fenced_at.is_some(),
                     max_staleness_ms: table.max_staleness(instance).map_or(0, millis),
                     node: state.node.0,
-                    shadow: shadows.contains(&instance),
+                    shadow: in_shadow_mode.contains(&instance),
                     clock_jump_ms: clock_jumps.get(&instance).copied().unwrap_or(0),
                 }
             };

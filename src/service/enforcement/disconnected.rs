@@ -12,31 +12,43 @@ use quorate_runtime::clock::monotonic;
 
 use super::feed::{PointFeed, TRANSACTIONS_AT_ONCE, needed_updates};
 
-/// By then the leader has fenced a silent point.
+/// After this time, the leader has evicted a silent point.
 const MAX_DISCONNECTED_LEASE: Duration = Duration::from_secs(90);
 
+/// The result of reading on in the changelog. A change is *relevant* if it affects the point's answers.
+enum Scan {
+    /// No change up to this revision is relevant.
+    Irrelevant(Revision),
+    /// The same, but the change after this revision is.
+    RelevantAfter(Revision),
+}
+
 impl PointFeed {
-    /// Continues to read for a disconnected point, until a change concerns it, it has reconnected, or it was fenced.
-    pub(super) async fn follow_disconnected(&mut self) {
-        let Some(connected) = self.connected.borrow().clone() else { return };
-        let until = monotonic() + MAX_DISCONNECTED_LEASE;
-        let mut goes_on = connected.gone();
-        while goes_on && connected.counts() && self.account.lock().is_current() {
-            let Ok(Some((through, is_all))) = tokio::time::timeout_at(until.into(), self.read_quietly()).await else {
-                return;
-            };
-            self.reach(through);
-            goes_on = is_all;
+    /// Confirms irrelevant writes for a disconnected point, until a write is relevant, or the point reconnects or is evicted.
+    pub(super) async fn confirm_while_disconnected(&mut self) {
+        let Some(connection) = self.connection.borrow().clone() else { return };
+        let deadline = monotonic() + MAX_DISCONNECTED_LEASE;
+        let is_scoped = connection.mark_disconnected();
+        if !is_scoped {
+            return;
+        }
+        // The node can speak for the point only if the point has confirmed every relevant change so far.
+        while connection.speaks_for_point() && self.delivery.lock().is_current() {
+            let Ok(Some(scan)) = tokio::time::timeout_at(deadline.into(), self.scan_changelog()).await else { return };
+            match scan {
+                Scan::Irrelevant(through) => self.advance_to(through),
+                Scan::RelevantAfter(through) => return self.advance_to(through),
+            }
         }
     }
 
-    /// The revision up to which nothing new concerns the point, and whether that is all that there is.
-    async fn read_quietly(&self) -> Option<(Revision, bool)> {
-        self.changes.applied_after(self.at).await.ok()?;
-        let store = self.call.store;
-        let after = self.at;
+    /// Waits for further changes, and examines them. `None` if they cannot be read, or if modes, floors or suspensions have
+    /// changed: those are always relevant.
+    async fn scan_changelog(&self) -> Option<Scan> {
+        let (store, after) = (self.call.store, self.at);
+        self.changes.applied_after(after).await.ok()?;
         let changes = match self.changes.remembered(store, after, TRANSACTIONS_AT_ONCE).ok()? {
-            Some(known) => known,
+            Some(cached) => cached,
             None => {
                 let source = Arc::clone(&self.changes);
                 let deadline = monotonic() + self.backend.limits.request_timeout;
@@ -44,17 +56,17 @@ impl PointFeed {
                 self.backend.pool.run(deadline, read).await.ok()?
             }
         };
-        let (modes, floors) = self.new_settings();
+        let (modes, floors) = self.unsent_settings();
         if modes.is_some() || floors.is_some() || self.views.suspensions().has_changed_after(store, after) {
             return None;
         }
-        let concerns = changes
+        let first_relevant = changes
             .records
             .iter()
-            .find(|(_, record)| record.schema_changed || !needed_updates(record, &self.held).is_empty());
-        Some(match concerns {
-            None => (changes.through, true),
-            Some((index, _)) => (Revision::new(index.index().saturating_sub(1)), false),
+            .find(|(_, record)| record.schema_changed || !needed_updates(record, &self.relations).is_empty());
+        Some(match first_relevant {
+            None => Scan::Irrelevant(changes.through),
+            Some((index, _)) => Scan::RelevantAfter(Revision::new(index.index().saturating_sub(1))),
         })
     }
 }

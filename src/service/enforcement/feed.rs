@@ -5,8 +5,8 @@
 //! Invariants: the messages are complete. A `Loaded`, `Changes` or `Progress` at an index says that nothing up to it is
 //! missing; and if a schema change needs relations that were not sent, these are sent as of that change (an *addition*).
 //! A point that knows no additions is sent all relationships again. A change that affects a point's answers is noted in
-//! the point's *account* (the node's bookkeeping for that point) before the entry counts as read, since writes only wait
-//! for the point because of such changes.
+//! the point's delivery state before the entry counts as read, since writes wait for the point only
+//! because of such changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +36,7 @@ use super::EnforcementService;
 use super::ack_prediction::AckPrediction;
 use super::messages::{Follow, FollowedSchema, FollowedSilences, PointEvent, PointMessage};
 use super::relation_scope::{ActiveSchemas, RelationScope, Relations, by_type, needed, page};
-use super::session::{PointSession, stopping};
+use super::session::{FeedHandles, PointSession, stopping};
 use crate::Call;
 use crate::backend::{Backend, ReadContext, STORE_STATE};
 use crate::stale_streams::until_stale;
@@ -56,7 +56,7 @@ const LOST: &str = "its state is not known to be part of the cluster's history";
 pub type PointStream = StreamReceiver<PointEvent>;
 
 /// What becomes of the state that a point has.
-enum HeldState {
+enum Resumption {
     /// The stream continues from it.
     Continued(ReadContext),
     /// There is none to continue from.
@@ -75,36 +75,37 @@ impl EnforcementService {
     ) -> BoxFuture<'_, Result<PointStream, Error>> {
         let following = async move {
             follow.bounds.check(&follow.questions)?;
-            let held = self.held(call, &follow).await?;
+            let resumption = self.resumption(call, &follow).await?;
             let questions = follow.questions.clone();
-            let continues = matches!(held, HeldState::Continued(_));
-            let is_lost = matches!(held, HeldState::Lost);
-            let read_context = match held {
-                HeldState::Continued(read_context) => read_context,
-                HeldState::Replaced | HeldState::Lost => {
+            let continues = matches!(resumption, Resumption::Continued(_));
+            let is_lost = matches!(resumption, Resumption::Lost);
+            let read_context = match resumption {
+                Resumption::Continued(read_context) => read_context,
+                Resumption::Replaced | Resumption::Lost => {
                     self.backend.read_context(call, Requirement::FullyConsistent).await?
                 }
             };
-            let begun = read_context.clone();
+            let task_context = read_context.clone();
             // The questions of a point that continues were valid when it began.
-            let first = self.backend.pool.run(call.deadline, move || needed(&begun, &questions, !continues)).await?;
+            let first =
+                self.backend.pool.run(call.deadline, move || needed(&task_context, &questions, !continues)).await?;
             let RelationScope { relations, schemas, schema } = first;
             let stream_limits = self.backend.stream_limits(call, "start a new stream from the last confirmed state");
             let (sender, events) = StreamSender::new(MESSAGES_AHEAD, stream_limits);
-            let wanted = watch::Sender::new(Revision::ZERO);
-            let connected = watch::Sender::new(None);
+            let required_revision = watch::Sender::new(Revision::ZERO);
+            let connection = watch::Sender::new(None);
             let window = watch::Sender::new(AdditionWindow::default());
             let at = read_context.view.revision();
-            let account: SharedDeliveryState = Arc::new(Mutex::new(DeliveryState::from(at.index())));
-            let mut follower = PointFeed {
+            let delivery: SharedDeliveryState = Arc::new(Mutex::new(DeliveryState::from(at.index())));
+            let mut point_feed = PointFeed {
                 backend: Arc::clone(&self.backend),
                 call,
                 questions: follow.questions.clone(),
                 at,
-                held: relations,
+                relations,
                 schemas,
-                account: Arc::clone(&account),
-                connected: connected.subscribe(),
+                delivery: Arc::clone(&delivery),
+                connection: connection.subscribe(),
                 changes: self.backend.changes()?,
                 views: Arc::clone(self.backend.views()?),
                 modes: Revision::ZERO,
@@ -113,9 +114,9 @@ impl EnforcementService {
                 window: follow.knows_additions.then(|| window.clone()),
                 points: self.backend.points().cloned(),
                 awaited: self.backend.points().map(|points| points.awaited()),
-                wanted: wanted.subscribe(),
+                required_revision: required_revision.subscribe(),
             };
-            let (views, mut registration) = (Arc::clone(&follower.views), connected.subscribe());
+            let (views, mut registration) = (Arc::clone(&point_feed.views), connection.subscribe());
             // A registered point has its lease as a bound. An output never registers.
             let stale = async move {
                 tokio::select! {
@@ -125,7 +126,12 @@ impl EnforcementService {
                 }
                 std::future::pending().await
             };
-            let session = PointSession::new(&self.backend, call, follow, wanted, connected, account, window);
+            let session = PointSession::new(
+                &self.backend,
+                call,
+                follow,
+                FeedHandles { required_revision, connection, delivery, window },
+            );
             let following = PointEvent::Following { lineage: self.backend.lineage()?, store: call.store, continues };
             let end = self.backend.stopping.clone();
             tokio::spawn(Client::current().serve(async move {
@@ -135,7 +141,7 @@ impl EnforcementService {
                         if is_lost {
                             sender.reserve().await?.send(PointEvent::Fenced { reason: LOST.to_owned(), discard: true });
                         }
-                        follower.run(&sender, read_context, schema, continues).await
+                        point_feed.run(&sender, read_context, schema, continues).await
                     };
                     // Each part has a waker of its own: a message of the point does not poll what waits for changes,
                     // nor the other way round.
@@ -150,7 +156,7 @@ impl EnforcementService {
                 sender.end(ended);
                 tokio::select! {
                     () = end.cancelled() => {}
-                    () = follower.follow_disconnected() => {}
+                    () = point_feed.confirm_while_disconnected() => {}
                 }
             }));
             Ok(events)
@@ -158,30 +164,30 @@ impl EnforcementService {
         Box::pin(following.map_err(as_rejection))
     }
 
-    /// Finds out whether the point can continue from the state that it has.
-    async fn held(&self, call: Call, follow: &Follow) -> Result<HeldState, Error> {
+    /// Determines whether the point can continue from the state that it has.
+    async fn resumption(&self, call: Call, follow: &Follow) -> Result<Resumption, Error> {
         let lineage = self.backend.lineage()?;
-        let held = follow.held.filter(|held| held.index > Revision::ZERO && held.lineage == lineage);
-        let Some(held) = held else { return Ok(HeldState::Replaced) };
-        let read_context = match self.backend.read_context(call, Requirement::AtExactSnapshot(held.index)).await {
+        let replica = follow.held.filter(|replica| replica.index > Revision::ZERO && replica.lineage == lineage);
+        let Some(replica) = replica else { return Ok(Resumption::Replaced) };
+        let read_context = match self.backend.read_context(call, Requirement::AtExactSnapshot(replica.index)).await {
             Ok(read_context) => read_context,
-            Err(error) if error.code == ErrorCode::RevisionExpired => return Ok(HeldState::Replaced),
-            Err(error) if error.code == ErrorCode::ZookieFromFuture => return Ok(HeldState::Lost),
+            Err(error) if error.code == ErrorCode::RevisionExpired => return Ok(Resumption::Replaced),
+            Err(error) if error.code == ErrorCode::ZookieFromFuture => return Ok(Resumption::Lost),
             Err(error) => return Err(error),
         };
         let views = self.backend.views()?;
-        let own = history_hashes::get(views.key_values(), held.index)?;
-        if held.history_hash.is_some_and(|hash| hash != own) {
-            return Ok(HeldState::Lost);
+        let own = history_hashes::get(views.key_values(), replica.index)?;
+        if replica.history_hash.is_some_and(|hash| hash != own) {
+            return Ok(Resumption::Lost);
         }
-        if held.index < views.suspensions().complete_from {
-            return Ok(HeldState::Replaced);
+        if replica.index < views.suspensions().complete_from {
+            return Ok(Resumption::Replaced);
         }
         let source = self.backend.changes()?;
         let store = call.store;
-        match self.backend.pool.run(call.deadline, move || source.changes(store, held.index, 1)).await {
-            Ok(_) => Ok(HeldState::Continued(read_context)),
-            Err(error) if error.code == ErrorCode::RevisionExpired => Ok(HeldState::Replaced),
+        match self.backend.pool.run(call.deadline, move || source.changes(store, replica.index, 1)).await {
+            Ok(_) => Ok(Resumption::Continued(read_context)),
+            Err(error) if error.code == ErrorCode::RevisionExpired => Ok(Resumption::Replaced),
             Err(error) => Err(error),
         }
     }
@@ -203,13 +209,13 @@ pub(super) struct PointFeed {
     /// Everything up to here was sent.
     pub(super) at: Revision,
     /// The relations that the point follows.
-    pub(super) held: Relations,
+    pub(super) relations: Relations,
     /// The schemas that it decides by.
     schemas: ActiveSchemas,
     /// The changes that concern it and were sent, and those that it has confirmed.
-    pub(super) account: SharedDeliveryState,
-    /// The registration that it uses on this connection.
-    pub(super) connected: watch::Receiver<Option<Arc<PointConnection>>>,
+    pub(super) delivery: SharedDeliveryState,
+    /// `None` while the point is not registered on this stream.
+    pub(super) connection: watch::Receiver<Option<Arc<PointConnection>>>,
     pub(super) changes: Arc<dyn ChangeSource>,
     pub(super) views: Arc<dyn ViewSource>,
     /// The revision of the modes that were sent last.
@@ -223,8 +229,8 @@ pub(super) struct PointFeed {
     points: Option<Arc<EnforcementPoints>>,
     /// The revisions that writes wait for, by store.
     awaited: Option<watch::Receiver<Arc<AwaitedRevisions>>>,
-    /// The revision that this point must reach in any case.
-    wanted: watch::Receiver<Revision>,
+    /// See [`FeedHandles::required_revision`].
+    required_revision: watch::Receiver<Revision>,
 }
 
 impl PointFeed {
@@ -238,7 +244,7 @@ impl PointFeed {
     ) -> Result<(), StreamError> {
         events.reserve().await?.send(PointEvent::Schema(FollowedSchema { reloads: !continues, ..schema }));
         if !continues {
-            self.load(events, &read_context, &self.held, None).await?;
+            self.load(events, &read_context, &self.relations, None).await?;
         }
         self.send_suspended(events, &read_context).await?;
         drop(read_context);
@@ -252,11 +258,11 @@ impl PointFeed {
         loop {
             let at = self.at;
             let awaited = self.awaited();
-            let wanted = awaited.max(*self.wanted.borrow_and_update());
+            let required = awaited.max(*self.required_revision.borrow_and_update());
             prediction.learn(awaited);
-            let is_news = std::mem::take(&mut has_changed);
-            if at > announced && at >= wanted && (wanted > announced || is_news && prediction.expects()) {
-                announced = self.ask(events).await?;
+            let sent_changes = std::mem::take(&mut has_changed);
+            if at > announced && at >= required && (required > announced || sent_changes && prediction.expects()) {
+                announced = self.request_confirmation(events).await?;
             }
             tokio::select! {
                 biased;
@@ -267,16 +273,16 @@ impl PointFeed {
                     self.send_changes(events, next).await?;
                 }
                 () = changed(&mut self.awaited) => {}
-                Ok(()) = self.wanted.changed() => {}
-                _ = ticks.tick(), if at > announced => announced = self.ask(events).await?,
+                Ok(()) = self.required_revision.changed() => {}
+                _ = ticks.tick(), if at > announced => announced = self.request_confirmation(events).await?,
             }
         }
     }
 
     /// Tells the point that everything up to here was sent, which asks it to confirm that. Returns the revision.
-    async fn ask(&self, events: &Events) -> Result<Revision, StreamError> {
+    async fn request_confirmation(&self, events: &Events) -> Result<Revision, StreamError> {
         events.reserve().await?.send(PointEvent::Progress { index: self.at, time: self.views.time_bounds().earliest });
-        self.account.lock().ask(self.at.index());
+        self.delivery.lock().ask(self.at.index());
         Ok(self.at)
     }
 
@@ -312,21 +318,21 @@ impl PointFeed {
             while let Some(change) = suspensions.next_if(|change| change.index < *index) {
                 self.send_suspension_change(events, change).await?;
             }
-            self.account.lock().read(index.index().saturating_sub(1));
+            self.delivery.lock().read(index.index().saturating_sub(1));
             if record.schema_changed && self.follow_schema(events, *index).await? {
                 // The next read continues after the state that was loaded.
                 return Ok(());
             }
-            let updates = needed_updates(record, &self.held);
+            let updates = needed_updates(record, &self.relations);
             if !updates.is_empty() {
-                self.concern(*index);
+                self.mark_relevant(*index);
                 events.reserve().await?.send(PointEvent::Changes { index: *index, updates });
             }
         }
         for change in suspensions {
             self.send_suspension_change(events, change).await?;
         }
-        self.reach(changes.through);
+        self.advance_to(changes.through);
         Ok(())
     }
 
@@ -341,7 +347,7 @@ impl PointFeed {
     }
 
     async fn send_suspension_change(&self, events: &Events, change: SuspensionUpdate) -> Result<(), StreamError> {
-        self.concern(change.index);
+        self.mark_relevant(change.index);
         events.reserve().await?.send(PointEvent::Suspensions(change));
         Ok(())
     }
@@ -357,21 +363,21 @@ impl PointFeed {
     }
 
     /// Notes that the entry at `index` affects the point's answers.
-    fn concern(&self, index: Revision) {
-        self.account.lock().concern(index.index());
+    fn mark_relevant(&self, index: Revision) {
+        self.delivery.lock().concern(index.index());
     }
 
     /// Notes that everything up to `index` was sent, or does not concern the point.
-    pub(super) fn reach(&mut self, index: Revision) {
+    pub(super) fn advance_to(&mut self, index: Revision) {
         self.at = index;
-        self.account.lock().read(index.index());
-        if let Some(connected) = &*self.connected.borrow() {
-            connected.moved();
+        self.delivery.lock().read(index.index());
+        if let Some(connection) = &*self.connection.borrow() {
+            connection.notify_progress();
         }
     }
 
     /// The current modes and floors, if the point does not have them yet.
-    pub(super) fn new_settings(&self) -> (Option<Arc<EnforcementModes>>, Option<Arc<Floors>>) {
+    pub(super) fn unsent_settings(&self) -> (Option<Arc<EnforcementModes>>, Option<Arc<Floors>>) {
         let table = self.points.as_ref().map(|points| points.table());
         let modes = table.as_ref().and_then(|table| table.modes(self.call.store)).cloned();
         let floors = self.views.floors(self.call.store);
@@ -381,14 +387,14 @@ impl PointFeed {
     /// Sends the modes and floors if they have changed. They may belong to an entry that is yet to be sent: what they
     /// were before it is no longer known.
     async fn send_settings(&mut self, events: &Events) -> Result<(), StreamError> {
-        let (modes, floors) = self.new_settings();
+        let (modes, floors) = self.unsent_settings();
         if let Some(modes) = modes {
-            self.concern(modes.since);
+            self.mark_relevant(modes.since);
             self.modes = modes.since;
             events.reserve().await?.send(PointEvent::Modes(modes));
         }
         if let Some(floors) = &floors {
-            self.concern(floors.version);
+            self.mark_relevant(floors.version);
             self.floors = floors.version;
         }
         let mut silences = self.with_gates(self.followed_silences()).map_err(Some)?;
@@ -408,9 +414,9 @@ impl PointFeed {
     /// Adds the gates of jobs that the point has yet to pass, as limits. The last one stays for those who follow the point.
     fn with_gates(&self, silences: Option<FollowedSilences>) -> Result<Option<FollowedSilences>, Error> {
         let Some(jobs) = self.views.jobs(self.call.store)? else { return Ok(silences) };
-        let is_held = |it: &TypeRelation| self.held.contains(&(it.object_type.clone(), it.relation.clone()));
+        let is_followed = |it: &TypeRelation| self.relations.contains(&(it.object_type.clone(), it.relation.clone()));
         let is_ahead = |gate: &JobGate| gate.until.is_none_or(|until| until > self.at);
-        let concerns = |gate: &&JobGate| gate.relations.iter().any(is_held);
+        let concerns = |gate: &&JobGate| gate.relations.iter().any(is_followed);
         let ahead: Vec<&JobGate> =
             jobs.gates_since(self.at).iter().filter(|gate| is_ahead(gate)).filter(concerns).collect();
         let passed = jobs.gates.iter().filter(|gate| !is_ahead(gate)).rfind(concerns);
@@ -427,16 +433,18 @@ impl PointFeed {
 
     /// The maximum silences that concern the point; `None` if its store never had one.
     fn followed_silences(&self) -> Option<FollowedSilences> {
-        let is_held = |owned: &TypeRelation| self.held.contains(&(owned.object_type.clone(), owned.relation.clone()));
+        let is_followed =
+            |owned: &TypeRelation| self.relations.contains(&(owned.object_type.clone(), owned.relation.clone()));
         let all = self.views.silence_limits(self.call.store)?;
         // A point knows only limits that name relations.
         let with_relations = |limit: &SilenceLimit| {
-            let held = self.held.iter().cloned().map(|(object_type, relation)| TypeRelation { object_type, relation });
-            let relations = if limit.is_of_copy() { held.collect() } else { limit.relations.clone() };
+            let followed =
+                self.relations.iter().cloned().map(|(object_type, relation)| TypeRelation { object_type, relation });
+            let relations = if limit.is_of_copy() { followed.collect() } else { limit.relations.clone() };
             SilenceLimit { relations, ..limit.clone() }
         };
         let limits: Vec<SilenceLimit> =
-            all.iter().map(with_relations).filter(|limit| limit.relations.iter().any(is_held)).collect();
+            all.iter().map(with_relations).filter(|limit| limit.relations.iter().any(is_followed)).collect();
         let substituted_types = self.schemas.types().filter(|_| !limits.is_empty()).cloned().collect();
         Some(FollowedSilences { limits, substituted_types, lost_zookies: Vec::new() })
     }
@@ -452,20 +460,20 @@ impl PointFeed {
             return Err(Some(error));
         }
         let (at_change, now) = self.needed_at(events, Requirement::AtExactSnapshot(index)).await?;
-        if now.relations.is_subset(&self.held) {
-            if now.relations != self.held || self.schemas.change_matters(&now.schemas) {
-                self.concern(index);
+        if now.relations.is_subset(&self.relations) {
+            if now.relations != self.relations || self.schemas.change_matters(&now.schemas) {
+                self.mark_relevant(index);
             }
-            (self.held, self.schemas) = (now.relations, now.schemas);
+            (self.relations, self.schemas) = (now.relations, now.schemas);
             self.send_settings(events).await?;
             events.reserve().await?.send(PointEvent::Schema(now.schema));
             return Ok(false);
         }
-        self.concern(index);
+        self.mark_relevant(index);
         if let Some(window) = self.window.clone() {
             events.reserve().await?.send(PointEvent::Schema(FollowedSchema { adds: true, ..now.schema }));
-            self.load(events, &at_change, &(&now.relations - &self.held), Some(&window)).await?;
-            (self.held, self.schemas) = (now.relations, now.schemas);
+            self.load(events, &at_change, &(&now.relations - &self.relations), Some(&window)).await?;
+            (self.relations, self.schemas) = (now.relations, now.schemas);
             self.send_settings(events).await?;
             events.reserve().await?.send(PointEvent::Loaded { index, time: self.views.time_bounds().earliest });
             return Ok(false);
@@ -475,12 +483,12 @@ impl PointFeed {
         events.reserve().await?.send(PointEvent::Schema(FollowedSchema { reloads: true, ..now.schema }));
         self.load(events, &read_context, &now.relations, None).await?;
         self.send_suspended(events, &read_context).await?;
-        (self.held, self.schemas) = (now.relations, now.schemas);
+        (self.relations, self.schemas) = (now.relations, now.schemas);
         let loaded = read_context.view.revision();
-        self.concern(loaded);
+        self.mark_relevant(loaded);
         self.send_settings(events).await?;
         events.reserve().await?.send(PointEvent::Loaded { index: loaded, time: self.views.time_bounds().earliest });
-        self.reach(loaded);
+        self.advance_to(loaded);
         Ok(true)
     }
 
@@ -491,9 +499,9 @@ impl PointFeed {
     ) -> Result<(ReadContext, RelationScope), StreamError> {
         let call = Call { deadline: monotonic() + self.backend.limits.request_timeout, ..self.call };
         let read_context = events.while_read(self.backend.read_context(call, requirement)).await?;
-        let begun = read_context.clone();
+        let task_context = read_context.clone();
         let questions = self.questions.clone();
-        let now = self.step(events, move |_: &CancelToken| needed(&begun, &questions, false)).await?;
+        let now = self.step(events, move |_: &CancelToken| needed(&task_context, &questions, false)).await?;
         Ok((read_context, now))
     }
 
@@ -550,19 +558,19 @@ async fn send_added(
 
 /// Returns when writes wait for more than before; never if there is no cluster.
 async fn changed(awaited: &mut Option<watch::Receiver<Arc<AwaitedRevisions>>>) {
-    let heard = match awaited {
+    let has_changed = match awaited {
         Some(awaited) => awaited.changed().await.is_ok(),
         None => false,
     };
-    if !heard {
+    if !has_changed {
         std::future::pending().await
     }
 }
 
-pub(super) fn needed_updates(record: &ChangeRecord, held: &Relations) -> Vec<TupleUpdate> {
-    let is_held = |update: &&TupleUpdate| {
+pub(super) fn needed_updates(record: &ChangeRecord, relations: &Relations) -> Vec<TupleUpdate> {
+    let is_followed = |update: &&TupleUpdate| {
         let key = &update.tuple.key;
-        held.contains(&(key.resource.object_type.clone(), key.relation.clone()))
+        relations.contains(&(key.resource.object_type.clone(), key.relation.clone()))
     };
-    record.updates.iter().filter(is_held).cloned().collect()
+    record.updates.iter().filter(is_followed).cloned().collect()
 }

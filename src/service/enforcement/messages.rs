@@ -161,6 +161,6 @@ pub struct NewPoint {
     pub successor_of: Option<Predecessor>,
     /// The greatest age of the state that it decides by without a lease, if it does.
     pub max_staleness: Option<Duration>,
-    /// Whether it is in shadow by itself, for types that other points enforce.
-    pub is_shadow: bool,
+    /// Whether it is in shadow mode by itself, for types that other points enforce.
+    pub is_in_shadow_mode: bool,
 }

@@ -26,10 +26,10 @@ use crate::stream_sender::{StreamError, StreamSender};
 /// Duration of a lease. A silent point delays a write for that long.
 pub(super) const LEASE: Duration = Duration::from_secs(3);
 /// Limit of pending renewals for one point. It sends one each second.
-const RENEWALS: usize = 8;
+const MAX_PENDING_RENEWALS: usize = 8;
 /// How long a renewal waits for this node to confirm the age of its state.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(250);
-/// After this time, the lease of a predecessor has ended unless that still runs.
+/// After this time, the lease of a point's predecessor (its process before a restart) has ended, unless the predecessor renews it.
 const PREDECESSOR_WAIT: Duration = Duration::from_millis(3_500);
 
 /// The error for a point whose node stops.
@@ -37,54 +37,48 @@ pub(super) fn stopping() -> Error {
     Error::new(ErrorCode::Unavailable, "this node is stopping; continue at another one, from the last confirmed state")
 }
 
-/// Processes the messages of one point.
+/// Processes the messages from one point. The point's *feed* (`feed.rs`) runs beside the session, and sends the changes.
 pub(super) struct PointSession {
     backend: Arc<Backend>,
     call: Call,
+    /// The request that opened the stream.
     follow: Follow,
+    /// `None` on a server that is not a cluster.
     points: Option<Arc<EnforcementPoints>>,
-    /// The revision to reach at once: that of the point's registration, or that up to which it is surely fresh.
-    wanted: watch::Sender<Revision>,
-    /// The registration that the point uses on this connection, for the task that sends it the changes.
-    connected: watch::Sender<Option<Arc<PointConnection>>>,
-    /// Whether the leader refused a registration that this node still knew.
-    is_refused: bool,
-    /// The greatest age of the state that the point decides by without a lease, if it does.
+    feed: FeedHandles,
+    /// Whether the leader has refused a renewal. This node's table may still list the point, but it must register again.
+    was_evicted: bool,
+    /// For a point that may answer without a lease: the maximum age of its state.
     max_staleness: Option<Duration>,
-    /// Whether the removal of the point's predecessor has begun.
     is_removing_predecessor: bool,
-    /// What that task has sent.
-    account: SharedDeliveryState,
-    /// The added relations that this task has in flight.
-    window: watch::Sender<AdditionWindow>,
+}
+
+/// What a session shares with the point's feed.
+pub(super) struct FeedHandles {
+    /// The revision up to which the feed must report its progress to the point without delay.
+    pub(super) required_revision: watch::Sender<Revision>,
+    /// `None` while the point is not registered on this stream.
+    pub(super) connection: watch::Sender<Option<Arc<PointConnection>>>,
+    /// What the feed has sent, and what the point has confirmed.
+    pub(super) delivery: SharedDeliveryState,
+    /// The batches of added relations that the point has not acknowledged yet.
+    pub(super) window: watch::Sender<AdditionWindow>,
 }
 
 /// The number of a renewal, and its result.
 type Renewals = FuturesUnordered<BoxFuture<'static, (u64, RenewalResult)>>;
 
 impl PointSession {
-    pub(super) fn new(
-        backend: &Arc<Backend>,
-        call: Call,
-        follow: Follow,
-        wanted: watch::Sender<Revision>,
-        connected: watch::Sender<Option<Arc<PointConnection>>>,
-        account: SharedDeliveryState,
-        window: watch::Sender<AdditionWindow>,
-    ) -> Self {
-        let points = backend.points().cloned();
+    pub(super) fn new(backend: &Arc<Backend>, call: Call, follow: Follow, feed: FeedHandles) -> Self {
         Self {
             backend: Arc::clone(backend),
             call,
             follow,
-            points,
-            wanted,
-            connected,
-            is_refused: false,
+            points: backend.points().cloned(),
+            feed,
+            was_evicted: false,
             max_staleness: None,
             is_removing_predecessor: false,
-            account,
-            window,
         }
     }
 
@@ -102,7 +96,7 @@ impl PointSession {
                     Some(Err(error)) => Err(error),
                     None => return None,
                 },
-                Some((number, renewed)) = renewals.next() => Ok(self.renewed(number, renewed)),
+                Some((number, result)) = renewals.next() => Ok(self.renewal_event(number, result)),
             };
             match reply {
                 Ok(Some(event)) => match events.reserve().await {
@@ -120,10 +114,11 @@ impl PointSession {
         match incoming {
             PointMessage::Register(point) => self.register(point).await.map(Some),
             PointMessage::Renew { number, confirmed, clock_jump_ms } => {
-                let connected = self.connected.borrow().clone().filter(|_| renewals.len() < RENEWALS);
-                if let Some(connected) = connected {
-                    connected.confirm(confirmed);
-                    connected.record_clock_jump(clock_jump_ms);
+                let connection =
+                    self.feed.connection.borrow().clone().filter(|_| renewals.len() < MAX_PENDING_RENEWALS);
+                if let Some(connection) = connection {
+                    connection.confirm(confirmed);
+                    connection.record_clock_jump(clock_jump_ms);
                     let views = Arc::clone(self.backend.views()?);
                     let store = self.call.store;
                     let max_staleness = self.max_staleness;
@@ -131,81 +126,81 @@ impl PointSession {
                         if !is_fresh_for_lease(views.as_ref(), store, max_staleness).await {
                             return (number, RenewalResult::NotNow);
                         }
-                        (number, connected.renew(confirmed).await)
+                        (number, connection.renew(confirmed).await)
                     };
                     renewals.push(renewal.boxed());
                 }
                 Ok(None)
             }
             PointMessage::Confirm(index) => {
-                if let Some(connected) = &*self.connected.borrow() {
-                    connected.confirm(index);
+                if let Some(connection) = &*self.feed.connection.borrow() {
+                    connection.confirm(index);
                 }
                 Ok(None)
             }
             PointMessage::Received(batches) => {
-                self.window.send_modify(|window| window.acknowledge(batches, monotonic()));
+                self.feed.window.send_modify(|window| window.acknowledge(batches, monotonic()));
                 Ok(None)
             }
             PointMessage::Leave => {
-                if let Some(connected) = self.connected.send_replace(None) {
-                    connected.leave(monotonic() + self.backend.limits.request_timeout).await?;
+                if let Some(connection) = self.feed.connection.send_replace(None) {
+                    connection.leave(monotonic() + self.backend.limits.request_timeout).await?;
                 }
                 Ok(None)
             }
         }
     }
 
-    fn renewed(&mut self, number: u64, renewed: RenewalResult) -> Option<PointEvent> {
+    fn renewal_event(&mut self, number: u64, result: RenewalResult) -> Option<PointEvent> {
         const FENCED: &str = "the enforcement point did not renew its lease in time, or was removed; register it \
                                 again";
-        match renewed {
+        match result {
             RenewalResult::Granted => {
                 let views = self.backend.views().ok();
                 let ceiling = views.map(|views| views.ceiling());
-                // If all clocks have jumped, this one must not confirm the point's.
+                // If all clocks have jumped, this node's clock must not confirm the point's.
                 let clock = views.map(|views| views.time_bounds()).filter(|now| now.is_exact()).map(|now| now.earliest);
-                Some(PointEvent::Granted { number, fresh: self.fresh(), ceiling, clock })
+                Some(PointEvent::Granted { number, fresh: self.applied_index_and_age(), ceiling, clock })
             }
             RenewalResult::Fenced => {
-                self.is_refused = true;
-                self.connected.send_replace(None);
+                self.was_evicted = true;
+                self.feed.connection.send_replace(None);
                 Some(PointEvent::Fenced { reason: FENCED.to_owned(), discard: false })
             }
             RenewalResult::NotNow => None,
         }
     }
 
-    /// An index, and the maximum possible age of the state at that index.
-    fn fresh(&self) -> Option<(Revision, Duration)> {
+    /// The applied index, and the maximum possible age of the state at that index. Requires the feed to reach the index.
+    fn applied_index_and_age(&self) -> Option<(Revision, Duration)> {
         let age = self.backend.views().ok()?.age()?;
-        // What was applied when the age was determined is applied now.
+        // The index is read after the age, so its state is at least that fresh.
         let index = self.points.as_ref()?.applied();
-        self.want(index);
+        self.require_progress(index);
         Some((index, age))
     }
 
-    /// Raises the revision that the point's feed must reach at once to at least `index`.
-    fn want(&self, index: Revision) {
-        self.wanted.send_if_modified(|wanted| {
-            let is_more = index > *wanted;
-            *wanted = index.max(*wanted);
-            is_more
+    /// Raises [`FeedHandles::required_revision`] to at least `index`.
+    fn require_progress(&self, index: Revision) {
+        self.feed.required_revision.send_if_modified(|required| {
+            let is_later = index > *required;
+            *required = index.max(*required);
+            is_later
         });
     }
 
     async fn register(&mut self, point: NewPoint) -> Result<PointEvent, Error> {
         const OTHER_QUESTIONS: &str =
             "this enforcement point was registered with another scope; choose another instance number for this one";
-        const ALONE: &str = "this server is not a cluster, so it cannot register enforcement points";
-        let points = &self.points.clone().ok_or_else(|| Error::new(ErrorCode::WrongState, ALONE))?;
+        const NO_CLUSTER: &str = "this server is not a cluster, so it cannot register enforcement points";
+        let points = &self.points.clone().ok_or_else(|| Error::new(ErrorCode::WrongState, NO_CLUSTER))?;
         let call = Call { deadline: monotonic() + self.backend.limits.request_timeout, ..self.call };
         if point.version.len() > limits::POINT_VERSION_BYTES {
             let message = format!("the version of a point has at most {} bytes", limits::POINT_VERSION_BYTES);
             return Err(Error::new(ErrorCode::InvalidArgument, message));
         }
         self.remove_predecessor_later(points, &point);
-        let NewPoint { instance, name, version, successor_of, max_staleness, is_shadow } = point;
+        let NewPoint { instance, name, version, successor_of, max_staleness, is_in_shadow_mode } = point;
         let bounds = &self.follow.bounds;
         let max_points = u32::try_from(limits::POINTS).unwrap_or(u32::MAX);
         let register = RegisterPoint {
@@ -220,9 +215,11 @@ impl PointSession {
         };
         let store = self.call.store;
         self.max_staleness = max_staleness;
-        let known = (!self.is_refused).then(|| registered(&points.table(), store, &register, max_staleness)).flatten();
-        if let Some(at) = known {
-            return Ok(self.connect(points, instance, at, is_shadow));
+        let registered_at = (!self.was_evicted)
+            .then(|| existing_registration(&points.table(), store, &register, max_staleness))
+            .flatten();
+        if let Some(at) = registered_at {
+            return Ok(self.connect(points, instance, at, is_in_shadow_mode));
         }
         let change = match max_staleness {
             None => PointChange::Register(register),
@@ -236,28 +233,28 @@ impl PointSession {
         if matches!(result.outcome, Err(PointRefusal::TooMany { .. })) {
             points.record_refusal(&bounds.key);
         }
-        let at = result.outcome.map_err(refused)?.unwrap_or(result.revision);
+        let at = result.outcome.map_err(refusal_error)?.unwrap_or(result.revision);
         if self.follow.keeps_to_scope {
-            let known = points.registration(instance, at, call.deadline).await;
-            let asks = self.follow.questions.iter().map(ToString::to_string);
-            if known.is_some_and(|known| !asks.eq(known.questions.iter().cloned())) {
+            let record = points.registration(instance, at, call.deadline).await;
+            let questions = self.follow.questions.iter().map(ToString::to_string);
+            if record.is_some_and(|record| !questions.eq(record.questions.iter().cloned())) {
                 return Err(Error::new(ErrorCode::InvalidArgument, OTHER_QUESTIONS));
             }
         }
-        Ok(self.connect(points, instance, at, is_shadow))
+        Ok(self.connect(points, instance, at, is_in_shadow_mode))
     }
 
-    /// Removes a predecessor that may still run, if it turns out not to renew its lease. Otherwise it would keep a place
-    /// among the points of its key.
+    /// Removes a predecessor that may still run, if it turns out not to renew its lease. Otherwise it would keep one of
+    /// the slots of its API key.
     fn remove_predecessor_later(&mut self, points: &Arc<EnforcementPoints>, point: &NewPoint) {
         let Some(Predecessor { instance, .. }) = point.successor_of.filter(|it| it.ended().is_none()) else { return };
         let store = self.call.store;
         let table = points.table();
         // A point that answers without the cluster may be silent and still allow, so awaited writes must go on naming it.
-        let is_replaced = table.get(instance).is_some_and(|known| {
-            known.store == store
-                && known.key.as_str() == &*self.follow.bounds.key
-                && (table.max_staleness(instance).is_none() || known.name == point.name)
+        let is_replaced = table.get(instance).is_some_and(|record| {
+            record.store == store
+                && record.key.as_str() == &*self.follow.bounds.key
+                && (table.max_staleness(instance).is_none() || record.name == point.name)
         });
         if !is_replaced || std::mem::replace(&mut self.is_removing_predecessor, true) {
             return;
@@ -273,35 +270,41 @@ impl PointSession {
         });
     }
 
-    /// From now on, the messages of the point to this node count.
-    fn connect(&self, points: &Arc<EnforcementPoints>, instance: u64, at: Revision, is_shadow: bool) -> PointEvent {
-        let account = Arc::clone(&self.account);
+    /// Makes this stream the one whose confirmations and renewals speak for the point.
+    fn connect(
+        &self,
+        points: &Arc<EnforcementPoints>,
+        instance: u64,
+        at: Revision,
+        is_in_shadow_mode: bool,
+    ) -> PointEvent {
+        let delivery = Arc::clone(&self.feed.delivery);
         let connection = PointConnection::new(
             Arc::clone(points),
             self.call.store,
             instance,
             at,
-            account,
+            delivery,
             self.follow.keeps_to_scope,
-            is_shadow,
+            is_in_shadow_mode,
         );
-        self.connected.send_replace(Some(Arc::new(connection)));
-        self.want(at);
+        self.feed.connection.send_replace(Some(Arc::new(connection)));
+        self.require_progress(at);
         PointEvent::Registered { instance, at, lease: LEASE, max_staleness: self.max_staleness }
     }
 }
 
-/// Whether this node may pass on a lease: one that gets no log can still reach the leader. The lease must end before the
-/// state reaches the ceiling, since edges of earlier builds do not look at its age.
+/// Whether this node's state is fresh enough to pass on a lease. A node that gets no log may still reach the leader. The lease must
+/// end before the state reaches the ceiling (the maximum staleness), since edges of earlier builds do not look at its age.
 async fn is_fresh_for_lease(views: &dyn ViewSource, store: StoreId, max_staleness: Option<Duration>) -> bool {
     let ceiling = views.ceiling();
     let deadline = monotonic() + REFRESH_TIMEOUT;
     // The state of a point is older than that of its node, so the node tries to stay well within the ceiling.
-    let wanted = Requirement::MaxStaleness { bound: ceiling / 4, local_only: false };
+    let requirement = Requirement::MaxStaleness { bound: ceiling / 4, local_only: false };
     if Mutant::EdgeWithoutCeiling.is_on() {
         return true;
     }
-    if views.view(store, wanted, deadline).await.is_ok() {
+    if views.view(store, requirement, deadline).await.is_ok() {
         return true;
     }
     let bound = ceiling.max(max_staleness.unwrap_or_default()).saturating_sub(LEASE).max(LEASE);
@@ -311,20 +314,20 @@ async fn is_fresh_for_lease(views: &dyn ViewSource, store: StoreId, max_stalenes
 /// The entry that registered this point, if another entry would change nothing. So a point that changes nodes need not
 /// wait until there is a leader. If it was fenced since, and this node does not know yet, the leader refuses its next
 /// renewal.
-fn registered(
+fn existing_registration(
     table: &PointTable,
     store: StoreId,
     register: &RegisterPoint,
     max_staleness: Option<Duration>,
 ) -> Option<Revision> {
-    let known = table.get(register.instance).filter(|known| known.fenced_at.is_none())?;
-    let is_same = (known.store, &known.key, &known.questions) == (store, &register.key, &register.questions)
+    let record = table.get(register.instance).filter(|record| record.fenced_at.is_none())?;
+    let is_same = (record.store, &record.key, &record.questions) == (store, &register.key, &register.questions)
         && table.max_staleness(register.instance) == max_staleness;
-    is_same.then_some(known.registered_at)
+    is_same.then_some(record.registered_at)
 }
 
-fn refused(refusal: PointRefusal) -> Error {
-    const TAKEN: &str =
+fn refusal_error(refusal: PointRefusal) -> Error {
+    const INSTANCE_IN_USE: &str =
         "another enforcement point has this instance number; choose a random one for each process and store";
     match refusal {
         PointRefusal::TooMany { limit } => {
@@ -334,6 +337,6 @@ fn refused(refusal: PointRefusal) -> Error {
             );
             Error::new(ErrorCode::ResourceExhausted, message)
         }
-        PointRefusal::Taken | PointRefusal::Outdated => Error::new(ErrorCode::InvalidArgument, TAKEN),
+        PointRefusal::Taken | PointRefusal::Outdated => Error::new(ErrorCode::InvalidArgument, INSTANCE_IN_USE),
     }
 }

@@ -239,7 +239,7 @@ async fn following_is_limited_to_the_keys_types_and_registering_needs_a_cluster(
         version: String::new(),
         successor_of: None,
         max_staleness: None,
-        is_shadow: false,
+        is_in_shadow_mode: false,
     };
     let words = stream::iter([Ok(PointMessage::Register(point))]).chain(stream::pending()).boxed();
     let mut events = services.enforcement.follow(call(), of("document#view"), words).await.expect("begins");

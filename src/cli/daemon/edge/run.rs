@@ -402,7 +402,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Ex
 
     let (nodes, authorization) = connection.endpoints()?;
     let mut options = ConnectOptions::default();
-    (options.tls, options.is_shadow) = (nodes.iter().find_map(|node| node.tls.clone()), own.shadow);
+    (options.tls, options.is_in_shadow_mode) = (nodes.iter().find_map(|node| node.tls.clone()), own.shadow);
     options.leaves_on_stop = own.leave_on_stop;
     let nodes = nodes.into_iter().map(|node| node.endpoint).collect();
     let endpoints = ClusterEndpoints { nodes, authorization, store: connection.store_metadata() };
