@@ -30,7 +30,7 @@ impl HistoryMetadata<'_> {
             return Err(to_status(not_admitted()));
         };
         let past = past(headers).map_err(to_status)?;
-        // The gateway admits a key before it turns `Grpc-Metadata-…` headers into metadata.
+        // The JSON gateway admits a key before it turns `Grpc-Metadata-…` headers into metadata.
         if past.is_declared {
             self.0.require(headers, called, Scope::Audit)?;
         }

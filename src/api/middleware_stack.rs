@@ -16,9 +16,9 @@
 //! | decompression, and the memory to decode a message | all calls | all calls | `decompression.rs` |
 //! | encoding of lists, and of streams with large messages | needs a key | needs a key | `quorate_io::detach_stream` |
 //!
-//! Calls on the short path (`direct_routes.rs`) pass the same functions as all others. The gateway calls the services in this
-//! process, so it shares the later steps. Each group of steps is one
-//! middleware, because every call pays for each future and each body that is boxed.
+//! The first four steps are in `ClientCalls`, the next three in `with_telemetry`, and the others in `ServiceMiddleware`. Calls on
+//! the short path (`direct_routes.rs`) pass the same functions as all others. The JSON gateway calls the services in this process,
+//! so it shares the later steps. Each group of steps is one middleware, because every call pays for each boxed future and body.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -59,7 +59,7 @@ pub(crate) struct GrpcServer {
     pub(crate) key: RequireKey,
     pub(crate) meta: ResponseMeta,
     pub(crate) routes: Routes,
-    /// Without these, `routes` gets all calls.
+    /// The short path. Without it, `routes` gets all calls.
     pub(crate) direct_routes: Option<DirectRoutes>,
 }
 
@@ -69,10 +69,12 @@ pub(crate) struct ClientCalls {
     pub(crate) connection: ConnectionHandle,
 }
 
+/// What a call keeps until its trailers are sent.
 pub(crate) struct CallEnding {
-    additions: ResponseTrailers,
+    response_metadata: ResponseTrailers,
     counter: CallCounter,
-    _call: OpenCall,
+    /// Marks the connection as in use.
+    _open_call: OpenCall,
 }
 
 impl Handler for ClientCalls {
@@ -105,7 +107,8 @@ impl Handler for ClientCalls {
         quotas::refusal(&self.server.key, request, client, why)
     }
 
-    async fn answer(&self, mut request: Request<Body>, whole: Option<Bytes>) -> (Response<Body>, CallEnding) {
+    /// `body` is the request's whole body, if it has been read already.
+    async fn answer(&self, mut request: Request<Body>, body: Option<Bytes>) -> (Response<Body>, CallEnding) {
         let server = &*self.server;
         let method = Method::from_request(&request);
         // Health needs no key, and must not wait for one.
@@ -114,30 +117,29 @@ impl Handler for ClientCalls {
         {
             request.extensions_mut().insert(UnverifiedKey(status));
         }
-        let headers = request.headers();
-        let call = note_request(&self.connection, &server.key, headers, method);
+        let open_call = note_request(&self.connection, &server.key, request.headers(), method);
         request.extensions_mut().insert(self.connection.clone());
-        let mut additions = server.meta.begin(&request);
-        let answer = observed(request, method, |request| server.route(request, method, whole));
-        let (mut response, mut counter) = answer.await.unwrap_or_else(|never| match never {});
-        if let Some(code) = additions.add_to_headers(response.headers_mut()) {
+        let mut response_metadata = server.meta.begin(&request);
+        let route = |request| server.route(request, method, body);
+        let Ok((mut response, mut counter)) = with_telemetry(request, method, route).await;
+        if let Some(code) = response_metadata.add_to_headers(response.headers_mut()) {
             counter.ends_with(code);
         }
-        (response, CallEnding { additions, counter, _call: call })
+        (response, CallEnding { response_metadata, counter, _open_call: open_call })
     }
 
     fn end(mut ending: CallEnding, trailers: &mut HeaderMap) {
-        if let Some(code) = ending.additions.add_to_trailers(trailers) {
+        if let Some(code) = ending.response_metadata.add_to_trailers(trailers) {
             ending.counter.ends_with(code);
         }
     }
 }
 
 impl GrpcServer {
-    fn route(&self, request: Request<Body>, method: Option<&Method>, whole: Option<Bytes>) -> AnswerFuture<Infallible> {
+    fn route(&self, request: Request<Body>, method: Option<&Method>, body: Option<Bytes>) -> AnswerFuture<Infallible> {
         match (&self.direct_routes, method) {
             (Some(direct_routes), Some(method)) if DirectRoutes::serves(method) => {
-                direct_routes.call(request, method, whole)
+                direct_routes.call(request, method, body)
             }
             _ => boxed(self.routes.clone().call(request)),
         }
@@ -146,22 +148,22 @@ impl GrpcServer {
 
 /// The steps of every call of the JSON gateway.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct GatewayMiddleware;
+pub(crate) struct JsonMiddleware;
 
-impl<In> Middleware<In> for GatewayMiddleware {
+impl<In> Middleware<In> for JsonMiddleware {
     fn handle<E, F>(&self, request: Request<In>, call: impl FnOnce(Request<In>) -> F) -> AnswerFuture<E>
     where
         E: Send + 'static,
         F: Future<Output = Result<Response<Body>, E>> + Send + 'static,
     {
         let method = Method::from_request(&request);
-        let answer = observed(request, method, call);
-        Box::pin(answer.map_ok(|(response, mut open)| follow(response, move |code| open.ends_with(code))))
+        let answer = with_telemetry(request, method, call);
+        Box::pin(answer.map_ok(|(response, mut counter)| follow(response, move |code| counter.ends_with(code))))
     }
 }
 
-/// Metrics, trace and id.
-fn observed<In, E, F>(
+/// Runs `call` with metrics, a trace span and a request id. The counter must be told the status code when the response ends.
+fn with_telemetry<In, E, F>(
     mut request: Request<In>,
     method: Option<&'static Method>,
     call: impl FnOnce(Request<In>) -> F,
@@ -170,12 +172,12 @@ where
     E: Send + 'static,
     F: Future<Output = Result<Response<Body>, E>> + Send + 'static,
 {
-    let metered = CallTimer::begin(&request, method);
+    let timer = CallTimer::begin(&request, method);
     let span = span_of(&request, method);
-    let (named, name) = RequestId::begin(&mut request);
-    let answer = named.end(call(request));
+    let (request_id, log_name) = RequestId::begin(&mut request);
+    let answer = request_id.end(call(request));
     let answer = if span.is_disabled() { Either::Left(answer) } else { Either::Right(traced(span, answer)) };
-    metered.end(name, answer)
+    timer.end(log_name, answer)
 }
 
 /// The steps of calls that need a key, right before the service.
@@ -193,24 +195,29 @@ impl Middleware<Body> for ServiceMiddleware {
     {
         let Self { key, decompression } = self;
         let method = Method::from_request(&request);
-        let call = |request: Request<Body>| {
-            // A check has no stream, and saves the allocation.
-            let is_check = method.is_some_and(|method| method.has(Property::OneCheck));
-            let answer = call(request);
-            if is_check { boxed(answer) } else { boxed(answer.map_ok(encode_detached_stream)) }
-        };
-        let serve = |request: Request<Body>| {
-            with_own_metadata(request, method, |request| {
-                HistoryMetadata(key).handle(request, |request| decompression.handle(request, call))
-            })
-        };
-        key.handle(request, |request| key.recorder().handle(request, serve))
+        // Each step wraps the one before it, so a request passes them from the last line to the first.
+        let encode = |request: Request<Body>| with_stream_encoding(method, call(request));
+        let decompress = |request: Request<Body>| decompression.handle(request, encode);
+        let read_history_metadata = |request: Request<Body>| HistoryMetadata(key).handle(request, decompress);
+        let check_metadata = |request: Request<Body>| with_checked_metadata(request, method, read_history_metadata);
+        let audit = |request: Request<Body>| key.recorder().handle(request, check_metadata);
+        key.handle(request, audit)
     }
+}
+
+/// Encodes the stream that a handler has detached from its response. A single check has none, and saves the allocation.
+fn with_stream_encoding<E, F>(method: Option<&Method>, response: F) -> AnswerFuture<E>
+where
+    E: Send + 'static,
+    F: Future<Output = Result<Response<Body>, E>> + Send + 'static,
+{
+    let is_check = method.is_some_and(|method| method.has(Property::OneCheck));
+    if is_check { boxed(response) } else { boxed(response.map_ok(encode_detached_stream)) }
 }
 
 /// Refuses metadata that a call does not obey or understand, and answers `quorate-await` for writes on which no decision
 /// depends.
-fn with_own_metadata<E: Send + 'static>(
+fn with_checked_metadata<E: Send + 'static>(
     mut request: Request<Body>,
     method: Option<&Method>,
     call: impl FnOnce(Request<Body>) -> AnswerFuture<E>,
@@ -222,8 +229,8 @@ fn with_own_metadata<E: Send + 'static>(
             return refuse(to_status(error));
         }
         if let Err(error) = refuse_malformed_freshness(request.headers_mut(), method) {
-            let is_of_openfga = method.service.starts_with("openfga.");
-            return refuse(if is_of_openfga { openfga::from_error(error) } else { to_status(error) });
+            let is_openfga = method.service.starts_with("openfga.");
+            return refuse(if is_openfga { openfga::from_error(error) } else { to_status(error) });
         }
     }
     if method.kind == CallKind::Import {

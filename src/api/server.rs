@@ -100,9 +100,9 @@ pub enum ServeError {
     /// The descriptors built into the binary are invalid.
     #[error("server reflection: {0}")]
     Reflection(#[from] tonic_reflection::server::Error),
-    /// The listener of the gateway failed.
+    /// The listener of the JSON gateway failed.
     #[error("the JSON gateway stopped: {0}")]
-    Gateway(std::io::Error),
+    JsonGateway(std::io::Error),
     /// The listener of the console failed.
     #[error("the console stopped: {0}")]
     Console(std::io::Error),
@@ -114,12 +114,12 @@ pub enum ServeError {
 pub struct Listeners {
     pub grpc: Listener,
     /// For JSON over HTTP.
-    pub gateway: Option<Listener>,
-    /// Where clients reach the gateway; `None` if nobody knows.
-    pub gateway_address: Option<PublicAddress>,
+    pub json_gateway: Option<Listener>,
+    /// Where clients reach the JSON gateway; `None` if nobody knows.
+    pub json_gateway_address: Option<PublicAddress>,
     /// How AuthZEN escapes ids.
     pub id_escaping: IdEscaping,
-    /// Origins of web pages that may call the gateway from a browser.
+    /// Origins of web pages that may call the JSON gateway from a browser.
     pub allowed_origins: Vec<String>,
     pub console: Option<Listener>,
     /// For metrics, liveness and readiness.
@@ -180,15 +180,17 @@ pub(crate) async fn serve_routes(
     )
     .of_node(Arc::clone(&api.cluster));
     let (routes, languages, direct_routes) = routes(api, key.clone(), reporter)?;
-    let gateway = async {
+    let json_gateway = async {
         let router = || {
-            let (address, escaping) = (listeners.gateway_address, listeners.id_escaping);
+            let (address, escaping) = (listeners.json_gateway_address, listeners.id_escaping);
             let router = gateway::router(routes.clone(), key.clone(), languages, address, escaping);
             let needs_no_key = key.knows(&http::HeaderMap::new());
             let router = if needs_no_key { gateway::refuse_pages(router, &listeners.allowed_origins) } else { router };
             gateway::allow(monitoring::with_probes(router, &readiness), &listeners.allowed_origins)
         };
-        serve_http(listeners.gateway, router, age_limit.clone(), shutdown.clone()).await.map_err(ServeError::Gateway)
+        serve_http(listeners.json_gateway, router, age_limit.clone(), shutdown.clone())
+            .await
+            .map_err(ServeError::JsonGateway)
     };
     let console = async {
         let router = || monitoring::with_probes(console::router(routes.clone(), key.clone()), &readiness);
@@ -204,7 +206,7 @@ pub(crate) async fn serve_routes(
         http2::serve(listeners.grpc, calls, age_limit.clone(), shutdown.clone()).await;
         Ok::<(), ServeError>(())
     };
-    let serving = async { tokio::try_join!(grpc, gateway, console, operator).map(|((), (), (), ())| ()) };
+    let serving = async { tokio::try_join!(grpc, json_gateway, console, operator).map(|((), (), (), ())| ()) };
     let overdue = async {
         tokio::join!(reporting, shutdown.cancelled());
         tokio::time::sleep(GRACE).await;

@@ -161,8 +161,8 @@ impl Server {
         let serving = tokio::spawn(serve(
             Listeners {
                 grpc: Listener::new(listener, settings).expect("bound"),
-                gateway: None,
-                gateway_address: None,
+                json_gateway: None,
+                json_gateway_address: None,
                 id_escaping: Default::default(),
                 allowed_origins: Vec::new(),
                 console: None,

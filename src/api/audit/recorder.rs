@@ -334,7 +334,7 @@ impl CallOutcome {
 
 // The caller, for the audit log, from the connection and the headers.
 
-/// The client's address of a request to the JSON gateway. The gateway passes it on to the services.
+/// The client's address of a request to the JSON gateway. The JSON gateway passes it on to the services.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct PeerAddress(pub(crate) SocketAddr);
 
@@ -368,12 +368,12 @@ struct Origin {
 
 impl Origin {
     fn from_request(extensions: &Extensions, headers: &HeaderMap) -> Self {
-        let by_gateway = extensions.get::<PeerAddress>().map(|peer| peer.0);
+        let json_peer = extensions.get::<PeerAddress>().map(|peer| peer.0);
         Self {
             request_id: headers.get(REQUEST_ID).cloned(),
             actor: headers.get(ACTOR).cloned(),
-            peer: by_gateway.or_else(|| extensions.get::<ConnectionHandle>().map(ConnectionHandle::from)),
-            is_json: by_gateway.is_some(),
+            peer: json_peer.or_else(|| extensions.get::<ConnectionHandle>().map(ConnectionHandle::from)),
+            is_json: json_peer.is_some(),
             is_past: is_about_past(headers),
             token: extensions.get::<CallInfo>().and_then(|called| called.token.clone()),
         }

@@ -25,7 +25,7 @@ pub(super) struct DynamicCodec {
 
 impl DynamicCodec {
     /// The messages of an answer. Unlike tonic's decoder, this stream keeps no buffer of the size of the largest message. The stream
-    /// needs none: the services of this process put whole messages into each frame, and compress nothing for the gateway.
+    /// needs none: the services of this process put whole messages into each frame, and compress nothing for the JSON gateway.
     pub(super) fn messages(self, body: Body) -> BoxStream<'static, Result<DynamicMessage, Status>> {
         let messages = stream::try_unfold((self, body, Bytes::new()), |(codec, mut body, mut frame)| async move {
             let incomplete = || Status::internal("the answer of a service is incomplete");

@@ -1,4 +1,4 @@
-//! CORS for the gateway: the origins whose pages may call it from a browser
+//! CORS for the JSON gateway: the origins whose pages may call it from a browser
 //! (<https://fetch.spec.whatwg.org/#http-cors-protocol>).
 //!
 //! A browser asks before the call, and without the key. So this layer runs before the key check, but grants no access:
@@ -25,7 +25,7 @@ pub(crate) fn allow(router: Router, origins: &[String]) -> Router {
         AllowOrigin::list(origins.iter().filter_map(|origin| HeaderValue::from_str(origin).ok()))
     };
     let verbs = [Method::GET, Method::POST, Method::PUT, Method::PATCH, Method::DELETE];
-    // The gateway uses no cookies, so credentials are off, and `*` means all headers of an answer.
+    // The JSON gateway uses no cookies, so credentials are off, and `*` means all headers of an answer.
     let rules = CorsLayer::new()
         .allow_origin(origins)
         .allow_methods(verbs)

@@ -25,14 +25,14 @@ use tower::util::MapResponse;
 use super::body::RequestMessage;
 use super::codec::DynamicCodec;
 use super::lines::LineFormat;
-use super::routes::GatewayCall;
+use super::routes::JsonCall;
 use super::{body, json};
 use crate::audit::PeerAddress;
 use crate::auth::{Admission, RequireKey, with_effect};
 use crate::deadline::{Arrival, arrival};
 use crate::methods::CallKind;
 use crate::middleware::WithMiddleware;
-use crate::middleware_stack::GatewayMiddleware;
+use crate::middleware_stack::JsonMiddleware;
 use crate::openfga;
 use crate::quotas::{MemoryBudget, MemoryShare};
 use crate::request_id::{HEADER as REQUEST_ID, choose as choose_id};
@@ -45,23 +45,23 @@ pub(super) const NDJSON: &str = "application/x-ndjson";
 type RequestMessages = BoxStream<'static, Result<RequestMessage, Status>>;
 
 /// The services, behind their middleware.
-pub(super) type Services = WithMiddleware<GatewayMiddleware, Routes>;
+pub(super) type Services = WithMiddleware<JsonMiddleware, Routes>;
 
 /// Passes requests on to these services.
 #[derive(Clone)]
-pub(super) struct Gateway {
+pub(super) struct JsonGateway {
     services: Services,
     key: RequireKey,
     memory: MemoryBudget,
 }
 
-impl Gateway {
+impl JsonGateway {
     /// Creates a gateway to `services`, which check the key themselves. Nothing is read from a client without a key.
     pub(super) fn new(services: Services, key: RequireKey) -> Self {
         Self { services, memory: key.json_memory(), key }
     }
 
-    pub(super) async fn pass(self, method: GatewayCall, request: Request<Body>) -> Response<Body> {
+    pub(super) async fn pass(self, method: JsonCall, request: Request<Body>) -> Response<Body> {
         let (mut parts, body) = request.into_parts();
         stamp_request(&mut parts);
         let fault = BodyError::default();
@@ -89,7 +89,7 @@ impl Gateway {
         response
     }
 
-    async fn admit(&self, method: &GatewayCall, parts: &Parts) -> Result<Admission, Status> {
+    async fn admit(&self, method: &JsonCall, parts: &Parts) -> Result<Admission, Status> {
         let awaited = self.key.await_key(&parts.headers).await;
         awaited.map_err(|status| with_effect(status, &parts.headers, method.called))?;
         self.key.begin(&parts.headers, &parts.extensions, method.called)
@@ -98,7 +98,7 @@ impl Gateway {
     /// Answers a request in the format of another protocol: `parse` makes the message from its body.
     pub(super) async fn ask(
         &self,
-        method: &GatewayCall,
+        method: &JsonCall,
         parts: &Parts,
         body: Body,
         parse: impl FnOnce(MessageDescriptor, &[u8], &mut MemoryShare) -> Result<DynamicMessage, Status> + Send + 'static,
@@ -113,7 +113,7 @@ impl Gateway {
     /// before the call begins.
     async fn queries(
         &self,
-        method: &GatewayCall,
+        method: &JsonCall,
         parts: &Parts,
         body: Body,
         fault: &BodyError,
@@ -133,7 +133,7 @@ impl Gateway {
     /// Calls the service. Every call has a stream of requests and one of answers here, as in the underlying protocol.
     async fn call(
         &self,
-        method: &GatewayCall,
+        method: &JsonCall,
         parts: &Parts,
         admission: Admission,
         queries: RequestMessages,

@@ -1,6 +1,6 @@
 //! Keeps web pages away from a server that needs no key, which only the test server does. Any page in a developer's browser
 //! can send a request to loopback. The browser then names the page in `Origin`; or, if the page's own name was made to
-//! resolve to loopback (DNS rebinding), in `Host`. Browsers cannot speak gRPC without TLS, so only the gateway needs this.
+//! resolve to loopback (DNS rebinding), in `Host`. Browsers cannot speak gRPC without TLS, so only the JSON gateway needs this.
 
 use std::net::IpAddr;
 use std::sync::Arc;

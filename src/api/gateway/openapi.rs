@@ -1,4 +1,4 @@
-//! The OpenAPI description of the gateway, made from the descriptors and their comments.
+//! The OpenAPI description of the JSON gateway, made from the descriptors and their comments.
 
 use std::collections::BTreeMap;
 
@@ -8,9 +8,9 @@ use serde_json::{Map, Value, json};
 use super::dispatch::NDJSON;
 use super::json::status_descriptor;
 use super::openapi_headers;
-use super::routes::GatewayCall;
+use super::routes::JsonCall;
 
-pub(super) fn describe(methods: &[GatewayCall]) -> Value {
+pub(super) fn describe(methods: &[JsonCall]) -> Value {
     let paths = methods.iter().map(|method| (method.path.to_owned(), json!({ "post": operation(method) })));
     let mut paths: Map<String, Value> = paths.collect();
     paths.insert("/healthz".to_owned(), json!({ "get": health_operation() }));
@@ -32,7 +32,7 @@ pub(super) fn describe(methods: &[GatewayCall]) -> Value {
     })
 }
 
-fn operation(method: &GatewayCall) -> Value {
+fn operation(method: &JsonCall) -> Value {
     let descriptor = &method.descriptor;
     let service = descriptor.parent_service();
     let mut notes: Vec<String> = comment(&descriptor.parent_file(), descriptor.path()).into_iter().collect();

@@ -13,7 +13,7 @@ type Header = (&'static str, &'static [&'static str], &'static str);
 
 const TRUTH: &[&str] = &["true", "false"];
 
-/// Those of [`NAMES`] that some call of the gateway obeys.
+/// Those of [`NAMES`] that some call of the JSON gateway obeys.
 const OWN: [Header; 18] = [
     (metadata::STORE, &[], "The name or the id of the store. Without it: the store of the key, or else `default`."),
     (metadata::CONSISTENCY, &["full", "fast"], "`full` includes every write that was acknowledged before the request."),

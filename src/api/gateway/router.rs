@@ -14,16 +14,16 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 use tower::{Layer as _, ServiceExt as _};
 
-use super::dispatch::{Gateway, Services, refuse, respond};
-use super::routes::{GatewayCall, methods};
+use super::dispatch::{JsonGateway, Services, refuse, respond};
+use super::routes::{JsonCall, methods};
 use super::{authzen, openapi, openfga};
 use crate::auth::RequireKey;
 use crate::middleware::MiddlewareLayer;
-use crate::middleware_stack::GatewayMiddleware;
+use crate::middleware_stack::JsonMiddleware;
 use crate::store_selector::LanguageLookup;
 
-/// The gateway to `services`, which are all services of the gRPC server, with its key check. `key` checks the same
-/// keys, `languages` finds the languages of their stores, and `address` is where clients reach the gateway.
+/// The JSON gateway to `services`, which are all services of the gRPC server, with its key check. `key` checks the same
+/// keys, `languages` finds the languages of their stores, and `address` is where clients reach the JSON gateway.
 pub(crate) fn router(
     services: Routes,
     key: RequireKey,
@@ -35,7 +35,7 @@ pub(crate) fn router(
     let description = openapi::describe(&methods).to_string();
     let health = services.clone();
     let services = with_middleware(services);
-    let openfga = openfga::router(Gateway::new(services.clone(), key.clone()));
+    let openfga = openfga::router(JsonGateway::new(services.clone(), key.clone()));
     authzen::add(call_router(methods, &services, &key), &services, &key, languages, id_escaping)
         .merge(describe_authzen(address.ok_or(UNKNOWN_ADDRESS)))
         .merge(openfga)
@@ -47,7 +47,7 @@ pub(crate) fn router(
 
 const UNKNOWN_ADDRESS: &str = "this node does not know where clients reach its gateway; set gateway.advertise";
 
-/// Only the calls at these `paths` of the gateway.
+/// Only the calls at these `paths` of the JSON gateway.
 pub(crate) fn calls(paths: &[&str], services: Routes, key: RequireKey) -> Router {
     let methods = methods().into_iter().filter(|method| paths.contains(&method.path)).collect();
     call_router(methods, &with_middleware(services), &key)
@@ -55,11 +55,11 @@ pub(crate) fn calls(paths: &[&str], services: Routes, key: RequireKey) -> Router
 
 /// Puts the middleware before the services.
 fn with_middleware(services: Routes) -> Services {
-    MiddlewareLayer(GatewayMiddleware).layer(services)
+    MiddlewareLayer(JsonMiddleware).layer(services)
 }
 
-fn call_router(methods: Vec<GatewayCall>, services: &Services, key: &RequireKey) -> Router {
-    let gateway = Gateway::new(services.clone(), key.clone());
+fn call_router(methods: Vec<JsonCall>, services: &Services, key: &RequireKey) -> Router {
+    let gateway = JsonGateway::new(services.clone(), key.clone());
     methods.into_iter().fold(Router::new(), |router, method| {
         let gateway = gateway.clone();
         let path = method.path;

@@ -85,9 +85,9 @@ const ROUTES: [Route; 27] = [
     ),
 ];
 
-/// One call that the gateway passes on.
+/// One call that the JSON gateway passes on.
 #[derive(Debug, Clone)]
-pub(super) struct GatewayCall {
+pub(super) struct JsonCall {
     pub(super) path: &'static str,
     pub(super) grpc_path: PathAndQuery,
     /// The entry in the table of calls.
@@ -95,7 +95,7 @@ pub(super) struct GatewayCall {
     pub(super) descriptor: MethodDescriptor,
 }
 
-impl GatewayCall {
+impl JsonCall {
     /// The call `name` of a service, served at `path`.
     pub(super) fn new(path: &'static str, service: &str, name: &str) -> Self {
         let found = quorate_convert::descriptors()
@@ -112,14 +112,14 @@ impl GatewayCall {
 }
 
 /// All calls, in the order of the tables.
-pub(super) fn methods() -> Vec<GatewayCall> {
+pub(super) fn methods() -> Vec<JsonCall> {
     let method =
-        |(package, (path, service, name)): (&str, Route)| GatewayCall::new(path, &format!("{package}.{service}"), name);
+        |(package, (path, service, name)): (&str, Route)| JsonCall::new(path, &format!("{package}.{service}"), name);
     let own = OWN_ROUTES.iter().map(|route| (QUORATE, *route));
     ROUTES.into_iter().map(|route| (AUTHZED, route)).chain(own).map(method).collect()
 }
 
-/// The gRPC path of the call at a path of the gateway.
+/// The gRPC path of the call at a path of the JSON gateway.
 #[cfg(test)]
 pub(crate) fn grpc_path(path: &str) -> Option<String> {
     methods().into_iter().find(|method| method.path == path).map(|method| method.grpc_path.to_string())

@@ -2,7 +2,7 @@
 //!
 //! `rules` has the rules for the fields of requests, and `validation` applies them. `names`, `convert` and `models` convert
 //! types. `number` has the error numbers, and `error_codes` selects them. `request_context` finds the store, and reads the
-//! metadata of a request. The JSON form is in the gateway.
+//! metadata of a request. The JSON form is in the JSON gateway.
 
 mod convert;
 mod error_codes;

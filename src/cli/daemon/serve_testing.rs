@@ -86,7 +86,7 @@ pub(super) async fn run(args: ServeTestingArgs) -> Result<Exit, Failure> {
     note(format_args!("For tests only: each key has its own {store} in memory, and nothing is stored on disk"));
     let server = TestServer {
         client: args.client_listen,
-        gateway: args.gateway_listen,
+        json_gateway: args.gateway_listen,
         allowed_origins: args.gateway_allowed_origins,
         id_escaping: args.gateway_id_escaping,
         stores: args.stores.map_or(fitting, |stores| usize::try_from(stores).unwrap_or(usize::MAX)),

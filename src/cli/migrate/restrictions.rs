@@ -472,7 +472,7 @@ mod tests {
         let client = std::net::TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port");
         let server = TestServer {
             client,
-            gateway: None,
+            json_gateway: None,
             allowed_origins: Vec::new(),
             id_escaping: Default::default(),
             stores: 2,

@@ -80,8 +80,8 @@ impl BackupServer {
         let connections = ConnectionLimits { max_total: CONNECTIONS, max_per_address: None };
         let listeners = Listeners {
             grpc: start_listener(bound, "client", Protocol::Http2, connections, &None)?,
-            gateway: None,
-            gateway_address: None,
+            json_gateway: None,
+            json_gateway_address: None,
             id_escaping: Default::default(),
             allowed_origins: Vec::new(),
             console: None,

@@ -22,8 +22,8 @@ use super::{ServeError, open_files, peer_listener};
 pub(super) struct BoundListeners {
     client: TcpListener,
     peer: TcpListener,
-    gateway: Option<TcpListener>,
-    gateway_address: Option<PublicAddress>,
+    json_gateway: Option<TcpListener>,
+    json_gateway_address: Option<PublicAddress>,
     id_escaping: IdEscaping,
     allowed_origins: Vec<String>,
     console: Option<TcpListener>,
@@ -45,14 +45,14 @@ impl BoundListeners {
             client: advertised(&config.client.advertise, &client),
             peer: advertised(&config.peer.advertise, &peer),
         };
-        let gateway = optional(config.gateway.listen.address(), "the JSON gateway").await?;
+        let json_gateway = optional(config.gateway.listen.address(), "the JSON gateway").await?;
         let has_tls = config.client.tls().is_some();
-        let listening = gateway.as_ref().and_then(|bound| public_address(bound, &address.client, has_tls));
+        let listening = json_gateway.as_ref().and_then(|bound| public_address(bound, &address.client, has_tls));
         Ok(Self {
             client,
             peer,
-            gateway,
-            gateway_address: config.gateway.address().ok().flatten().or(listening),
+            json_gateway,
+            json_gateway_address: config.gateway.address().ok().flatten().or(listening),
             id_escaping: config.gateway.id_escaping,
             allowed_origins: config.gateway.allowed_origins.clone(),
             console: optional(config.console.listen.address(), "the console").await?,
@@ -75,21 +75,23 @@ impl BoundListeners {
     ) -> Result<(Listener, Listeners, ReadyLine), ServeError> {
         let at = |listener: &TcpListener| listener.local_addr().ok();
         let announcement = ReadyLine {
-            gateway: self.gateway.as_ref().and_then(at),
+            json_gateway: self.json_gateway.as_ref().and_then(at),
             console: self.console.as_ref().and_then(at),
             metrics: self.metrics.as_ref().and_then(at),
             address: self.address,
         };
-        let listeners = 1 + usize::from(self.gateway.is_some()) + usize::from(self.console.is_some());
+        let listeners = 1 + usize::from(self.json_gateway.is_some()) + usize::from(self.console.is_some());
         let of_clients = ConnectionLimits {
             max_total: open_files::connections(self.limits.connections, listeners, quorate_io::open_files::limit()),
             max_per_address: self.limits.connections_per_address(),
         };
-        let gateway =
-            self.gateway.map(|bound| start_listener(bound, "gateway", Protocol::Http1, of_clients, &secrets.gateway));
+        let json_gateway = self
+            .json_gateway
+            .map(|bound| start_listener(bound, "gateway", Protocol::Http1, of_clients, &secrets.json_gateway));
         // Each console page keeps an event stream open; the limits are those of clients.
-        let console =
-            self.console.map(|bound| start_listener(bound, "console", Protocol::Http1, of_clients, &secrets.gateway));
+        let console = self
+            .console
+            .map(|bound| start_listener(bound, "console", Protocol::Http1, of_clients, &secrets.json_gateway));
         let of_operators = open_files::METRICS_CONNECTIONS;
         let metrics = self.metrics.map(|bound| start_listener(bound, "metrics", Protocol::Http1, of_operators, &None));
         let peer = {
@@ -97,17 +99,17 @@ impl BoundListeners {
             start_listener(self.peer, "peer", Protocol::Http2, peer_listener::CONNECTIONS, &secrets.peer)?
         };
         let grpc = start_listener(self.client, "client", Protocol::Http2, of_clients, &secrets.grpc)?;
-        let gateway = gateway.transpose()?;
+        let json_gateway = json_gateway.transpose()?;
         let console = console.transpose()?;
         let metrics = metrics.transpose()?;
-        let gateway_address = self.gateway_address;
+        let json_gateway_address = self.json_gateway_address;
         let id_escaping = self.id_escaping;
         let allowed_origins = self.allowed_origins;
         let connection_age = self.limits.connection_age();
         let listeners = Listeners {
             grpc,
-            gateway,
-            gateway_address,
+            json_gateway,
+            json_gateway_address,
             id_escaping,
             allowed_origins,
             console,
@@ -143,8 +145,8 @@ fn advertised(configured: &str, listener: &TcpListener) -> String {
 
 /// Where clients reach a gateway without a configured address: where it listens, or on the host at which they reach the node
 /// (`client`) if it listens on all addresses.
-pub(super) fn public_address(gateway: &TcpListener, client: &str, has_tls: bool) -> Option<PublicAddress> {
-    let at = gateway.local_addr().ok()?;
+pub(super) fn public_address(json_gateway: &TcpListener, client: &str, has_tls: bool) -> Option<PublicAddress> {
+    let at = json_gateway.local_addr().ok()?;
     PublicAddress::of_listener(at, has_tls).or_else(|| {
         let scheme = if has_tls { "https" } else { "http" };
         let host = client.rsplit_once(':')?.0;
@@ -155,7 +157,7 @@ pub(super) fn public_address(gateway: &TcpListener, client: &str, has_tls: bool)
 /// The addresses of a node, for its `ready` line.
 pub(super) struct ReadyLine {
     address: NodeAddress,
-    gateway: Option<SocketAddr>,
+    json_gateway: Option<SocketAddr>,
     console: Option<SocketAddr>,
     metrics: Option<SocketAddr>,
 }
@@ -164,7 +166,7 @@ impl ReadyLine {
     /// Prints the only line on standard output, which scripts wait for.
     pub(super) fn print(&self, member: bool) {
         let state = if member { "member" } else { "waiting" };
-        let others = [("gateway", self.gateway), ("console", self.console), ("metrics", self.metrics)];
+        let others = [("gateway", self.json_gateway), ("console", self.console), ("metrics", self.metrics)];
         let others = others.into_iter().filter_map(|(name, at)| at.map(|at| format!(" {name}={at}")));
         let NodeAddress { client, peer } = &self.address;
         let others = others.collect::<String>();

@@ -29,7 +29,7 @@ pub(super) struct Secrets {
     pub(super) keyring: Arc<Keyring>,
     keyring_status: ReloadStatus,
     pub(super) grpc: Option<Arc<Tls>>,
-    pub(super) gateway: Option<Arc<Tls>>,
+    pub(super) json_gateway: Option<Arc<Tls>>,
     pub(super) peer: Option<Arc<Tls>>,
 }
 
@@ -46,7 +46,7 @@ impl Secrets {
             keyring: Arc::new(keyring),
             keyring_status: ReloadStatus::default(),
             grpc: config.client.tls().map(|files| load(files, Protocol::Http2, &server)).transpose()?,
-            gateway: config.client.tls().map(|files| load(files, Protocol::Http1, &server)).transpose()?,
+            json_gateway: config.client.tls().map(|files| load(files, Protocol::Http1, &server)).transpose()?,
             peer: config.peer.tls().map(|files| load(files, Protocol::Http2, &peer)).transpose()?,
         })
     }
@@ -69,7 +69,7 @@ impl Secrets {
     /// The keys, issuers and certificates in force.
     pub(super) fn credentials(&self) -> Vec<Credential> {
         let mut credentials = self.keyring.credentials();
-        // The gateway uses the certificate for clients.
+        // The JSON gateway uses the certificate for clients.
         for (listener, tls) in [("client", &self.grpc), ("peer", &self.peer)] {
             credentials.extend(tls.as_ref().map(|tls| tls.credential(listener)));
         }
@@ -78,7 +78,7 @@ impl Secrets {
 
     /// Logs each problem of a certificate once: others refuse an expired one, but log that on their side.
     fn warn_of_certificates(&self, warnings: &mut CertificateWarnings) {
-        // The gateway uses the certificate for clients.
+        // The JSON gateway uses the certificate for clients.
         for (listener, tls) in [("client", &self.grpc), ("peer", &self.peer)] {
             let Some(tls) = tls else { continue };
             let problems = tls.problems();
@@ -121,7 +121,7 @@ impl Secrets {
         }
         let peer = self.peer.as_deref();
         for (listener, tls, after) in
-            [("peer", &self.peer, None), ("client", &self.grpc, peer), ("gateway", &self.gateway, peer)]
+            [("peer", &self.peer, None), ("client", &self.grpc, peer), ("gateway", &self.json_gateway, peer)]
         {
             let Some(tls) = tls else { continue };
             match after.map_or_else(|| tls.reload(), |peer| tls.reload_after(peer)) {

@@ -16,17 +16,17 @@ use serde::{Serialize, Serializer};
 use serde_json::json;
 use tonic::Status;
 
-use super::dispatch::{Gateway, last, stamp_request};
+use super::dispatch::{JsonGateway, last, stamp_request};
 use crate::gateway::dispatch::{ResponseMessages, refuse_with, respond};
 use crate::gateway::lines::LineFormat;
-use crate::gateway::routes::GatewayCall;
+use crate::gateway::routes::JsonCall;
 use crate::openfga::{HttpError, is_unread, number_of};
 use crate::request_id::HEADER as REQUEST_ID;
 
 mod queries;
 
 /// The calls, and the refusal of all others below `/stores`.
-pub(super) fn router(gateway: Gateway) -> Router {
+pub(super) fn router(gateway: JsonGateway) -> Router {
     let router = all().into_iter().fold(Router::new(), |router, route| {
         let path = route.method.path;
         let verb = route.verb;
@@ -45,7 +45,7 @@ pub(super) fn unknown() -> Response<Body> {
     refuse(&Status::not_found("Not Found"))
 }
 
-async fn pass(gateway: Gateway, route: Route, names: &RawPathParams, request: Request<Body>) -> Response<Body> {
+async fn pass(gateway: JsonGateway, route: Route, names: &RawPathParams, request: Request<Body>) -> Response<Body> {
     let (mut parts, body) = request.into_parts();
     stamp_request(&mut parts);
     let given = names.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
@@ -167,13 +167,13 @@ const ROUTES: [(&str, MethodFilter, &str, StatusCode); 19] = [
 #[derive(Debug, Clone)]
 pub(super) struct Route {
     pub(super) verb: MethodFilter,
-    pub(super) method: GatewayCall,
+    pub(super) method: JsonCall,
     /// The HTTP code of a successful answer.
     pub(super) success: StatusCode,
 }
 
 pub(super) fn all() -> Vec<Route> {
-    let route = |(path, verb, name, success)| Route { verb, method: GatewayCall::new(path, SERVICE, name), success };
+    let route = |(path, verb, name, success)| Route { verb, method: JsonCall::new(path, SERVICE, name), success };
     ROUTES.into_iter().map(route).collect()
 }
 

@@ -42,7 +42,7 @@ pub(super) struct Layout {
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct OptionalServices {
     /// The JSON gateway.
-    pub(super) gateway: bool,
+    pub(super) json_gateway: bool,
     /// The web console.
     pub(super) console: bool,
 }
@@ -55,7 +55,7 @@ pub(super) struct NodeLayout {
     pub(super) client: SocketAddr,
     pub(super) peer: SocketAddr,
     /// The address of the JSON gateway, if enabled.
-    pub(super) gateway: Option<SocketAddr>,
+    pub(super) json_gateway: Option<SocketAddr>,
     /// The address of the web console, if enabled.
     pub(super) console: Option<SocketAddr>,
     pub(super) data: PathBuf,
@@ -69,7 +69,7 @@ impl Layout {
             number,
             client: at(self.base_port + number - 1),
             peer: at(self.base_port + PEER_PORT_OFFSET + number - 1),
-            gateway: fronts.gateway.then(|| at(self.base_port + GATEWAY_PORT_OFFSET + number - 1)),
+            json_gateway: fronts.json_gateway.then(|| at(self.base_port + GATEWAY_PORT_OFFSET + number - 1)),
             console: fronts.console.then(|| at(self.base_port + CONSOLE_PORT_OFFSET + number - 1)),
             data: directory.join(format!("node-{number}")),
             log: directory.join(format!("node-{number}.log")),
@@ -249,9 +249,9 @@ fn lock(directory: &Path) -> Result<File, String> {
 pub(super) fn check_free(node_layouts: impl Iterator<Item = NodeLayout>) -> Result<(), Failure> {
     for node_layout in node_layouts {
         let needed = [(node_layout.client, "clients"), (node_layout.peer, "the other nodes")];
-        let gateway = node_layout.gateway.map(|address| (address, "its JSON gateway"));
+        let json_gateway = node_layout.json_gateway.map(|address| (address, "its JSON gateway"));
         let console = node_layout.console.map(|address| (address, "its web console"));
-        for (address, purpose) in needed.into_iter().chain(gateway).chain(console) {
+        for (address, purpose) in needed.into_iter().chain(json_gateway).chain(console) {
             check(address, node_layout.number, purpose)?;
         }
     }
@@ -307,9 +307,9 @@ mod tests {
             shown.collect::<Vec<_>>(),
             ["1 127.0.0.1:7000 127.0.0.1:7100 /d/node-1", "2 127.0.0.1:7001 127.0.0.1:7101 /d/node-2"]
         );
-        let both = layout.node_layouts(Path::new("/d"), OptionalServices { gateway: true, console: true });
-        let ports =
-            both.map(|node_layout| [node_layout.gateway, node_layout.console].map(|at| at.expect("wanted").port()));
+        let both = layout.node_layouts(Path::new("/d"), OptionalServices { json_gateway: true, console: true });
+        let ports = both
+            .map(|node_layout| [node_layout.json_gateway, node_layout.console].map(|at| at.expect("wanted").port()));
         assert_eq!(ports.collect::<Vec<_>>(), [[7050, 7070], [7051, 7071]]);
     }
 
@@ -370,11 +370,11 @@ mod tests {
     #[test]
     fn a_taken_port_is_named() {
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
-        let node_layout = |client, peer, gateway| NodeLayout {
+        let node_layout = |client, peer, json_gateway| NodeLayout {
             number: 2,
             client,
             peer,
-            gateway: Some(gateway),
+            json_gateway: Some(json_gateway),
             console: None,
             data: PathBuf::new(),
             log: PathBuf::new(),

@@ -72,7 +72,7 @@ pub struct DevArgs {
 pub(super) async fn run(args: DevArgs) -> Result<Exit, Failure> {
     let mut stop = StopSignals::watch()?;
     let openfga = args.openfga.clone().validated().map_err(|error| Failure::usage(error.to_string()))?;
-    let fronts = OptionalServices { gateway: args.gateway, console: args.console };
+    let fronts = OptionalServices { json_gateway: args.gateway, console: args.console };
     let directory = Directory::open(&args.dir, args.nodes, args.base_port, args.fresh)?.with_fronts(fronts);
     layout::check_free(directory.node_layouts())?;
     if args.fresh && directory.clear()? {

@@ -126,8 +126,8 @@ fn spawn(node_layout: &NodeLayout, key_file: &Path, flags: &[String]) -> io::Res
     if !cfg!(target_os = "linux") {
         command.arg("--peer-plaintext");
     }
-    if let Some(gateway) = node_layout.gateway {
-        command.args(["--gateway-listen", &gateway.to_string()]);
+    if let Some(json_gateway) = node_layout.json_gateway {
+        command.args(["--gateway-listen", &json_gateway.to_string()]);
     }
     if let Some(console) = node_layout.console {
         command.args(["--console-listen", &console.to_string()]);

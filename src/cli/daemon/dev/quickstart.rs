@@ -176,14 +176,14 @@ The example's relationships prevent most other schemas. To use your own schema, 
                  with --fresh --no-example.
 ";
     }
-    if let Some(gateway) = node_layouts.first().and_then(|node_layout| node_layout.gateway) {
+    if let Some(json_gateway) = node_layouts.first().and_then(|node_layout| node_layout.json_gateway) {
         let header = shell_word(&format!("Authorization: Bearer {key}"));
         text += &format!(
             "
 As JSON over HTTP:
 
-  curl -s {gateway}/v1/schema/read -X POST -H {header}
-  curl -s {gateway}/openapi.json
+  curl -s {json_gateway}/v1/schema/read -X POST -H {header}
+  curl -s {json_gateway}/openapi.json
 "
         );
     }
@@ -297,7 +297,7 @@ mod tests {
         use clap::Parser as _;
         let layout = Layout { nodes: 3, base_port: 7000 };
         let node_layouts: Vec<_> =
-            layout.node_layouts(Path::new("/d"), OptionalServices { gateway: true, console: true }).collect();
+            layout.node_layouts(Path::new("/d"), OptionalServices { json_gateway: true, console: true }).collect();
         let text = next_steps("quorate", &node_layouts, "secret", true, Some(KillTarget { number: 2, process: 4711 }));
         let lines: Vec<&str> = text.lines().filter(|line| line.starts_with("  quorate ")).collect();
         assert!(lines.len() >= 6, "{text}");
@@ -316,7 +316,7 @@ mod tests {
     #[test]
     fn a_key_of_several_words_is_one_word_for_the_shell() {
         let node_layouts: Vec<_> = Layout { nodes: 1, base_port: 7000 }
-            .node_layouts(Path::new("/d"), OptionalServices { gateway: true, console: false })
+            .node_layouts(Path::new("/d"), OptionalServices { json_gateway: true, console: false })
             .collect();
         let text = next_steps("quorate", &node_layouts, "emil's key", true, None);
         for expected in [

@@ -36,8 +36,8 @@ const WATCHES: usize = 10_000;
 pub struct TestServer {
     pub client: SocketAddr,
     /// The address for the same API as JSON over HTTP, if any.
-    pub gateway: Option<SocketAddr>,
-    /// Origins of web pages that may use the gateway from a browser.
+    pub json_gateway: Option<SocketAddr>,
+    /// Origins of web pages that may use the JSON gateway from a browser.
     pub allowed_origins: Vec<String>,
     /// How AuthZEN escapes ids.
     pub id_escaping: quorate_core::model::IdEscaping,
@@ -67,16 +67,17 @@ pub fn serve_tests(server: TestServer, shutdown: CancellationToken) -> BoxFuture
 
 async fn run(server: TestServer, openfga: OpenfgaSection, shutdown: CancellationToken) -> Result<(), ServeError> {
     let client = bind(server.client, "clients").await?;
-    let gateway = match server.gateway {
+    let json_gateway = match server.json_gateway {
         Some(address) => Some(bind(address, "the JSON gateway").await?),
         None => None,
     };
     let address = local(&client)?;
     let mut ready = format!("ready client={address}");
     // Where it listens on all addresses, as in a container, its users are on the same machine.
-    let gateway_address = gateway.as_ref().and_then(|gateway| public_address(gateway, "localhost:0", false));
-    if let Some(gateway) = &gateway {
-        ready += &format!(" gateway={}", local(gateway)?);
+    let json_gateway_address =
+        json_gateway.as_ref().and_then(|json_gateway| public_address(json_gateway, "localhost:0", false));
+    if let Some(json_gateway) = &json_gateway {
+        ready += &format!(" gateway={}", local(json_gateway)?);
     }
 
     let limits = ServiceLimits {
@@ -94,19 +95,19 @@ async fn run(server: TestServer, openfga: OpenfgaSection, shutdown: Cancellation
     let stores = Arc::new(TestStores::new(Arc::clone(&services), template, address.to_string(), server.stores));
     let nobody = ApiServices { services, cluster: Arc::new(StoreAdmin::nobody(address.to_string())), audit: None };
 
-    let listeners = usize::from(gateway.is_some()) + 1;
+    let listeners = usize::from(json_gateway.is_some()) + 1;
     let max_total = open_files::connections(CONNECTIONS, listeners, quorate_io::open_files::limit());
     let connections = ConnectionLimits { max_total, max_per_address: None };
     let start = |bound: TcpListener, name, protocol| -> Result<Listener, ServeError> {
         start_listener(bound, name, protocol, connections, &None)
     };
     let grpc = start(client, "client", Protocol::Http2)?;
-    let gateway = gateway.map(|bound| start(bound, "gateway", Protocol::Http1)).transpose()?;
+    let json_gateway = json_gateway.map(|bound| start(bound, "gateway", Protocol::Http1)).transpose()?;
     let allowed_origins = server.allowed_origins;
     let listeners = Listeners {
         grpc,
-        gateway,
-        gateway_address,
+        json_gateway,
+        json_gateway_address,
         id_escaping: server.id_escaping,
         allowed_origins,
         console: None,
