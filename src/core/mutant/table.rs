@@ -255,6 +255,8 @@ mutants! {
     LOOKUPS {
         /// A batch that reads nothing does not see a cancellation.
         BatchIgnoresCancellation,
+        /// In a wide relation, a check overlooks the groups that contain everyone.
+        UpwardWalkIgnoresWildcards,
         /// A candidate that needs a check waits for the unfinished draft of another candidate.
         CircuitWaitsForOtherDraft,
         /// A circuit leaves out the right side of an exclusion.

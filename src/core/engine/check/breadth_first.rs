@@ -16,10 +16,11 @@ use smallvec::SmallVec;
 
 use super::memo::SubjectMemo;
 use super::node::Node;
-use super::reader::{Reader, TupleEdge, first_held};
+use super::reader::{Reader, first_held};
 use super::reverse_scan::REVERSE_SCAN_THRESHOLD;
+use super::upward_walk::TupleStep;
 use crate::engine::CheckError;
-use crate::engine::plan::{Arrow, Body, Edge, RelationPlan};
+use crate::engine::plan::{Body, Edge};
 
 /// A node of a walk, and the step that led to it; the root has none.
 #[derive(Debug, Clone, Copy)]
@@ -32,13 +33,7 @@ struct Visited {
 #[derive(Debug, Clone, Copy)]
 struct FrontierEdge<'a> {
     at: usize,
-    by: FrontierStep<'a>,
-}
-
-#[derive(Debug, Clone, Copy)]
-enum FrontierStep<'a> {
-    Usersets(&'a RelationPlan),
-    Arrow(&'a Arrow),
+    by: TupleStep<'a>,
 }
 
 type Steps = SmallVec<Visited, 4>;
@@ -116,6 +111,9 @@ impl<'a> BreadthFirstSearch<'_, 'a> {
 
     /// Whether the subject is found at `node`; if not, records what `node` leads to.
     fn step(&mut self, at: usize, node: Node) -> Result<bool, CheckError> {
+        if self.reader.rules_out(node) {
+            return Ok(false);
+        }
         self.reader.meter.evaluated += 1;
         let plan = self.reader.plan;
         match &plan.member(node.member).body {
@@ -123,7 +121,7 @@ impl<'a> BreadthFirstSearch<'_, 'a> {
                 if self.reader.holds(node, relation, &self.knowledge.subject)? {
                     return Ok(true);
                 }
-                self.search.leads.push(FrontierEdge { at, by: FrontierStep::Usersets(relation) });
+                self.search.leads.push(FrontierEdge { at, by: TupleStep::Usersets(relation) });
                 Ok(false)
             }
             Body::Union(edges) => {
@@ -136,9 +134,7 @@ impl<'a> BreadthFirstSearch<'_, 'a> {
                                 return Ok(true);
                             }
                         }
-                        Edge::Arrow(arrow) => {
-                            self.search.leads.push(FrontierEdge { at, by: FrontierStep::Arrow(arrow) })
-                        }
+                        Edge::Arrow(arrow) => self.search.leads.push(FrontierEdge { at, by: TupleStep::Arrow(arrow) }),
                     }
                 }
                 Ok(false)
@@ -149,20 +145,13 @@ impl<'a> BreadthFirstSearch<'_, 'a> {
 
     /// Queues the nodes that `lead` leads to. Returns whether the subject is known to have one of them.
     fn follow(&mut self, lead: FrontierEdge<'a>) -> Result<bool, CheckError> {
-        let knowledge = &mut *self.knowledge;
         let steps = &mut self.search.steps;
-        let at = lead.at;
-        let node = steps[at].node;
-        let reach = knowledge.reach;
+        let node = steps[lead.at].node;
         let mut found = ControlFlow::Continue(());
-        let mut visit = |way: TupleEdge<'_>| {
-            found = queue(knowledge, steps, at, way.open());
+        self.reader.follow((node, lead.by), self.knowledge, self.ranked, |knowledge, way| {
+            found = queue(knowledge, steps, lead.at, way.open());
             found
-        };
-        match lead.by {
-            FrontierStep::Usersets(relation) => self.reader.usersets(node, relation, reach, &mut visit)?,
-            FrontierStep::Arrow(arrow) => self.reader.hops(arrow, node, &mut visit)?,
-        }
+        })?;
         Ok(found.is_break())
     }
 

@@ -16,6 +16,7 @@ use super::qualifiers::QualifierEvaluator;
 use super::reader::{Reader, first_held};
 use super::reverse_scan::ReverseScans;
 use super::small_map::SmallMap;
+use super::upward_walk::TupleStep;
 use crate::engine::CheckError;
 use crate::engine::budget::{Budget, Meter};
 use crate::engine::explanation::Verdict;
@@ -55,7 +56,7 @@ impl<'a> Evaluation<'a> {
         let objects = ObjectInterner::of(&subject.object.object_id);
         let subject = Subject::new(plan, subject, kind, ObjectIx::FIRST);
         Self {
-            reader: Reader { plan, view, objects, conditions, meter, held: ReverseScans::default() },
+            reader: Reader { plan, view, objects, conditions, meter, held: ReverseScans::default(), upward: None },
             knowledge: SubjectMemo { subject, reach, memo: Memo::new() },
             conditional: SmallMap::default(),
             subject_values: SubjectValues::default(),
@@ -67,10 +68,11 @@ impl<'a> Evaluation<'a> {
 
     /// Resets for another subject; reuses allocations, and keeps no results but those of caveats.
     pub(super) fn turn_to(&mut self, subject: &SubjectRef, kind: SubjectKind) {
-        let Reader { plan, objects, conditions, held, .. } = &mut self.reader;
+        let Reader { plan, objects, conditions, held, upward, .. } = &mut self.reader;
         let plan = *plan;
         objects.clear();
         held.clear();
+        *upward = None;
         conditions.turn_to_another_subject();
         let object = objects.intern(&subject.object.object_id);
         self.knowledge.subject = Subject::new(plan, subject, kind, object);
@@ -128,6 +130,9 @@ impl<'a> Evaluation<'a> {
         }
         if let Some(allowed) = self.settled_by_turned(node) {
             return Ok(allowed);
+        }
+        if self.reader.rules_out(node) {
+            return Ok(false);
         }
         let plan = self.reader.plan;
         let member = plan.member(node.member);
@@ -192,22 +197,7 @@ impl<'a> Evaluation<'a> {
         if self.reader.holds(node, relation, &self.knowledge.subject)? {
             return Ok(true);
         }
-        let begin = self.pending.len();
-        let knowledge = &mut self.knowledge;
-        let pending = &mut self.pending;
-        let mut found = false;
-        let reach = knowledge.reach;
-        self.reader.usersets(node, relation, reach, &mut |way| {
-            match way.open().map(|next| (next, knowledge.settled(next))) {
-                Some((_, Some(true))) => found = true,
-                Some((_, Some(false))) | None => {}
-                Some((next, None)) => pending.push(next),
-            }
-            if found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-        })?;
-        let allowed = found || self.any_pending(begin)?;
-        self.pending.truncate(begin);
-        Ok(allowed)
+        self.any_way(TupleStep::Usersets(relation), node)
     }
 
     fn any_edge(&mut self, edges: &'a [Edge], node: Node) -> Result<bool, CheckError> {
@@ -274,16 +264,16 @@ impl<'a> Evaluation<'a> {
     fn edge(&mut self, edge: &'a Edge, at: Node) -> Result<bool, CheckError> {
         match edge {
             Edge::Member(member) => self.node(at.beside(*member)),
-            Edge::Arrow(arrow) => self.any_hop(arrow, at),
+            Edge::Arrow(arrow) => self.any_way(TupleStep::Arrow(arrow), at),
         }
     }
 
-    fn any_hop(&mut self, arrow: &'a Arrow, at: Node) -> Result<bool, CheckError> {
+    /// Whether `step` leads from `at` to an allowed node.
+    fn any_way(&mut self, step: TupleStep<'a>, at: Node) -> Result<bool, CheckError> {
         let begin = self.pending.len();
-        let knowledge = &mut self.knowledge;
         let pending = &mut self.pending;
         let mut found = false;
-        self.reader.hops(arrow, at, &mut |way| {
+        self.reader.follow((at, step), &mut self.knowledge, self.ranked, |knowledge, way| {
             match way.open().map(|next| (next, knowledge.settled(next))) {
                 Some((_, Some(true))) => found = true,
                 Some((_, Some(false))) | None => {}

@@ -4,8 +4,8 @@
 //!
 //! [`request`] has the entry points, and [`batch`] shares results between related checks; [`evaluation`] walks members
 //! that need recursion, [`breadth_first`] those that do not. [`reader`] turns single steps into reads, [`reverse_scan`]
-//! replaces many of them by one scan, [`qualifiers`] evaluates caveats and expirations, [`calls`] attributes, and
-//! [`memo`] keeps results.
+//! replaces many of them by one scan, [`upward_walk`] skips most of a wide relation, [`qualifiers`] evaluates caveats and
+//! expirations, [`calls`] attributes, and [`memo`] keeps results.
 //!
 //! [`memo`] also explains cycles, [`node::TruthBound`] conditions, [`missing_context`] what a conditional answer
 //! depends on, and [`residual`] what remains to check for a candidate of a lookup. `explain.rs` finds the reasons
@@ -34,6 +34,7 @@ mod reverse_scan;
 mod small_map;
 #[cfg(test)]
 mod tests;
+mod upward_walk;
 
 pub(super) use batch::{Part, ResourceChecks, SubjectChecks};
 pub(super) use calls::{OperandValue, wrong_type};
@@ -45,3 +46,5 @@ pub(super) use reader::names_of;
 pub(in crate::engine) use request::refuse_attribute_of;
 pub use request::{CheckItem, check, check_bulk, check_call, explain, refuse_attribute};
 pub(super) use residual::Residual;
+#[cfg(test)]
+pub(super) use upward_walk::{WalkTiming, only_the_ways_to_the_subject_count};

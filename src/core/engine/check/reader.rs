@@ -9,12 +9,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
-use foldhash::{HashMap, HashSet, HashSetExt};
+use foldhash::{HashSet, HashSetExt};
 
 use super::memo::{Subject, SubjectMemo};
 use super::node::{Node, ObjectInterner, ObjectIx};
 use super::qualifiers::QualifierEvaluator;
 use super::reverse_scan::{MAX_CONTEXT_BYTES, NamedObjects, REVERSE_SCAN_THRESHOLD, ReverseScans};
+use super::upward_walk::UpwardWalks;
 use crate::engine::CheckError;
 use crate::engine::budget::Meter;
 use crate::engine::explanation::{TupleProof, Verdict};
@@ -30,6 +31,8 @@ pub(super) struct Reader<'a> {
     pub(super) conditions: QualifierEvaluator<'a>,
     pub(super) meter: Meter,
     pub(super) held: ReverseScans,
+    /// Few checks meet a wide relation.
+    pub(super) upward: Option<Box<UpwardWalks>>,
 }
 
 /// Where a tuple leads.
@@ -108,8 +111,11 @@ impl<'a> Reader<'a> {
         let Some(limit) = self.held.await_more(member, more) else { return Ok(()) };
         let mut named = NamedObjects::default();
         for (side, reference) in named.iter_mut().zip(self.own_subjects(relation, subject)) {
+            let mut keep = |object: ObjectIx, qualifiers: Qualifiers| {
+                side.insert(object, qualifiers);
+            };
             if let Some(reference) = reference
-                && !self.objects_of(member, relation, reference, limit, side)?
+                && !self.objects_of(member, relation, reference, limit, &mut keep)?
             {
                 return Ok(());
             }
@@ -120,13 +126,13 @@ impl<'a> Reader<'a> {
 
     /// Reads the objects on which the relation `member` names `subject`. Returns whether it read all of them: it stops
     /// after about `limit` rows, or [`MAX_CONTEXT_BYTES`] of contexts.
-    fn objects_of(
+    pub(super) fn objects_of(
         &mut self,
         member: MemberId,
         relation: &RelationPlan,
         subject: &SubjectRef,
         limit: usize,
-        into: &mut HashMap<ObjectIx, Qualifiers>,
+        keep: &mut impl FnMut(ObjectIx, Qualifiers),
     ) -> Result<bool, CheckError> {
         let member = self.plan.member(member);
         let filter = TupleFilter {
@@ -150,7 +156,7 @@ impl<'a> Reader<'a> {
                 return ControlFlow::Break(());
             }
             if relation.accepts(names_of(subject), &row.tuple.qualifiers) {
-                into.insert(objects.intern(&resource.object_id), row.tuple.qualifiers);
+                keep(objects.intern(&resource.object_id), row.tuple.qualifiers);
             }
             ControlFlow::Continue(())
         })?;

@@ -91,6 +91,7 @@ impl ReverseScans {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engine::check::WalkTiming;
     use crate::engine::check::name_resolution::member;
     use crate::engine::testbed::{
         Fixture, SchemaText, and, any, computed, groups, guarded_folders, minus, or, relation_name, type_name,
@@ -125,6 +126,7 @@ mod tests {
         tuples.extend((0..5000).flat_map(|n| ["bob", "eve"].map(|who| of(who, &format!("aa{n}")))));
         tuples.extend((0..300).map(|n| of("kim", &format!("aa{n}"))));
         let bench = Fixture::large(groups(), tuples);
+        let _timing = WalkTiming::never();
         let cost = |who: &str| bench.cost(&format!("group:top#member@user:{who}")).unwrap();
         // A look-up at the top, its five hundred groups, and the one group that the subject is in.
         assert_eq!(cost("tom"), (true, 502));

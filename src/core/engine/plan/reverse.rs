@@ -31,6 +31,8 @@ pub(in crate::engine) struct ReversePlan {
     own: Vec<(MemberId, bool)>,
     /// The calls that take part, each with its member.
     calls: Vec<(MemberId, Arc<CallPlan>)>,
+    /// See [`ReversePlan::needs_tuples`].
+    needs_tuples: bool,
 }
 
 /// A step from a member to another that may follow from it.
@@ -89,7 +91,13 @@ impl ReversePlan {
     }
 
     fn following(plan: &Plan, wanted: MemberId, choose: Choose<'_>) -> Self {
-        let mut backward = Self { leads: HashMap::new(), relations: Vec::new(), own: Vec::new(), calls: Vec::new() };
+        let mut backward = Self {
+            leads: HashMap::new(),
+            relations: Vec::new(),
+            own: Vec::new(),
+            calls: Vec::new(),
+            needs_tuples: true,
+        };
         let mut seen = HashSet::from([wanted]);
         let mut open = vec![wanted];
         while let Some(member) = open.pop() {
@@ -104,6 +112,17 @@ impl ReversePlan {
 
     pub(in crate::engine) fn leads(&self, member: MemberId) -> &[ReverseEdge] {
         self.leads.get(&member).map_or(&[], Vec::as_slice)
+    }
+
+    /// The members that have leads, in any order.
+    pub(in crate::engine) fn leading_members(&self) -> impl Iterator<Item = MemberId> {
+        self.leads.keys().copied()
+    }
+
+    /// Whether a subject lacks every node that the leads do not reach from its tuples or from itself, even as an upper bound. That
+    /// is not so behind a call, an intersection without operands, or an arrow that needs all of its tuples, which may have expired.
+    pub(in crate::engine) fn needs_tuples(&self) -> bool {
+        self.needs_tuples
     }
 
     /// The relations whose tuples can be the first step from a subject of `kind`, each with whether its tuples name the
@@ -152,14 +171,21 @@ impl ReversePlan {
         match expr {
             Expr::Nil => {}
             Expr::Itself => self.own.push((to, suffices)),
-            Expr::Call(call) => self.calls.push((to, Arc::clone(call))),
+            Expr::Call(call) => {
+                self.needs_tuples = false;
+                self.calls.push((to, Arc::clone(call)));
+            }
             Expr::Edge(edge) => self.edge(edge, to, suffices, visit),
-            Expr::All(arrow) => self.arrow(arrow, to, false, visit),
+            Expr::All(arrow) => {
+                self.needs_tuples = false;
+                self.arrow(arrow, to, false, visit);
+            }
             Expr::Union(operands) => {
                 operands.iter().for_each(|operand| self.expr(operand, to, suffices, choose, visit))
             }
             // A subject that has all operands has any one.
             Expr::Intersection(operands) => {
+                self.needs_tuples &= !operands.is_empty();
                 choose(operands).into_iter().for_each(|one| self.expr(one, to, false, choose, visit));
             }
             Expr::Exclusion(sides) => self.expr(&sides.0, to, false, choose, visit),

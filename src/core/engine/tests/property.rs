@@ -14,6 +14,7 @@ use proptest::sample::Index;
 
 use super::attribute_property::reference_call;
 use crate::caveat::{CaveatContext, ValueType};
+use crate::engine::check::WalkTiming;
 use crate::engine::lookup::World;
 use crate::engine::reference_evaluator::{FAILED, ObjectMember, ReferenceEvaluator, Truth, TupleVerdict};
 use crate::engine::testbed::{
@@ -371,6 +372,7 @@ pub(in crate::engine) fn compare(
     view: &dyn TupleReader,
     given: RawContext,
 ) -> Result<(), String> {
+    let _timing = tuples.len().is_multiple_of(2).then(WalkTiming::at_once);
     let (reference, items) = asked(schema, tuples, &given);
     let (elsewhere, others) = asked(schema, tuples, &(None, None));
     let plan = schema.plan();
@@ -425,6 +427,7 @@ pub(in crate::engine) fn compare_lookups(
     let universe: BTreeSet<ObjectRef> = OBJECTS.iter().map(|text| object(text)).collect();
     let check_context = CheckContext::without_suspensions(NOW, context(&context_json(given)));
     let plan = schema.plan();
+    let _timing = given.0.map(|_| WalkTiming::at_once());
     World { plan: &plan, view, check_context: &check_context, universe: &universe }.lookups_agree_with_checks()
 }
 

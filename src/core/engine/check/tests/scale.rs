@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::thread;
 
+use crate::engine::check::WalkTiming;
 use crate::engine::check::name_resolution::member;
 use crate::engine::testbed::{
     Fixture, SchemaText, and, any, computed, groups, guarded_folders, or, relation_name, type_name,
@@ -83,7 +84,8 @@ fn groups_that_all_contain_each_other_are_read_once() {
     tuples.push("group:k299#member@user:tom".into());
     let bench = Fixture::large(groups(), tuples);
     bench.expect(&[("group:k0#member@user:tom", true), ("group:k0#member@user:amy", false)]);
-    // One look-up a group, one visit a membership.
+    // Downwards: one look-up a group, one visit a membership.
+    let _timing = WalkTiming::never();
     assert_eq!(bench.cost("group:k0#member@user:amy").unwrap(), (false, 300 + 300 * 300));
 }
 

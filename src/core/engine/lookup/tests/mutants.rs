@@ -5,6 +5,7 @@ use std::panic::catch_unwind;
 use super::circuit::what_expires_after_the_circuit_was_read_is_not_listed;
 use super::growth_property::assert_circuits_agree_with_checks;
 use super::progress_property::{SEEDS, assert_lists_end};
+use crate::engine::check::only_the_ways_to_the_subject_count;
 use crate::mutant::Mutant;
 
 #[test]
@@ -15,6 +16,7 @@ fn each_mutant_fails_a_case_that_passes_without_it() {
             | Mutant::CircuitWaitsForOtherDraft
             | Mutant::CircuitIgnoresExclusionCycle => (assert_lists_end, SEEDS),
             Mutant::CircuitOutlivesExpiration => (|_| what_expires_after_the_circuit_was_read_is_not_listed(), 1),
+            Mutant::UpwardWalkIgnoresWildcards => (|_| only_the_ways_to_the_subject_count(), 1),
             _ => (assert_circuits_agree_with_checks, 300),
         };
         let passes = |seed: u64| catch_unwind(|| test(seed)).is_ok();
