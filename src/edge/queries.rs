@@ -21,7 +21,7 @@ use crate::shared::Shared;
 use crate::state::State;
 
 /// The longest list that an edge returns. Longer lists come from a node, which streams them.
-const MAX_LIST_ITEMS: usize = 100_000;
+pub(crate) const MAX_LIST_ITEMS: usize = 100_000;
 /// The time limit for a query that takes a separate thread.
 const EVALUATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The most queries answered together on the calling thread; more take a separate thread.
@@ -158,16 +158,17 @@ impl Shared {
         self.pool.run(EVALUATION_TIMEOUT, work).await
     }
 
-    /// All objects of a type on which a subject has a permission.
+    /// All objects of a type on which a subject has a permission, unless there are more than `most`.
     pub(crate) async fn resources(
         self: &Arc<Self>,
         query: ResourceQuery,
         context: CaveatContext,
+        most: usize,
         freshness: &Freshness,
     ) -> Result<ListResult<FoundResource>, NoAnswer> {
         self.note_lookup(|| resource_lookup(&query), freshness);
         let about = (query.resource_type.clone(), query.permission.clone(), query.subject.object.clone());
-        self.list(about, RolloutBy::Resource, freshness, move |state, now, cancel_token| {
+        self.list(about, (RolloutBy::Resource, most), freshness, move |state, now, cancel_token| {
             let check_context = state.check_context(now, context);
             let mut plan = state.plan_for_list(&query.subject.object);
             let mut divided = None;
@@ -177,7 +178,7 @@ impl Shared {
                 (plan, divided) = (walked, Some((check, checking)));
             }
             let mut lookup = ResourceLookup::new(plan, query, check_context, now.earliest, 0, LookupBudget::default())?;
-            gather(|| {
+            gather(most, || {
                 let batch_context = batch_context(state, now, cancel_token);
                 match (lookup.next_batch(plan, &state.view, &batch_context, usize::MAX)?, &divided) {
                     (Some(found), Some((check, plan))) => {
@@ -190,17 +191,17 @@ impl Shared {
         .await
     }
 
-    /// All subjects of a kind that have a permission on an object.
+    /// All subjects of a kind that have a permission on an object, unless there are more than `most`.
     pub(crate) async fn subjects(
         self: &Arc<Self>,
         query: SubjectQuery,
         context: CaveatContext,
-        returns_exceptions: bool,
+        (returns_exceptions, most): (bool, usize),
         freshness: &Freshness,
     ) -> Result<ListResult<FoundSubject>, NoAnswer> {
         self.note_lookup(|| subject_lookup(&query), freshness);
         let about = (query.resource.object_type.clone(), query.permission.clone(), query.resource.clone());
-        self.list(about, RolloutBy::Subject, freshness, move |state, now, cancel_token| {
+        self.list(about, (RolloutBy::Subject, most), freshness, move |state, now, cancel_token| {
             let check_context = state.check_context(now, context);
             let mut plan = state.plan_for_list(&query.resource);
             let mut divided = None;
@@ -213,7 +214,7 @@ impl Shared {
             }
             let mut lookup = SubjectLookup::new(plan, query, check_context, LookupBudget::default())?
                 .collecting_exceptions(returns_exceptions);
-            gather(|| {
+            gather(most, || {
                 let batch_context = batch_context(state, now, cancel_token);
                 match (lookup.next_batch(plan, &state.view, &batch_context)?, &divided) {
                     (Some(found), Some((check, plan))) => {
@@ -229,7 +230,7 @@ impl Shared {
     async fn list<T: Send + 'static>(
         self: &Arc<Self>,
         (about, permission, asked_for): (TypeName, RelationName, ObjectRef),
-        listed: RolloutBy,
+        (listed, most): (RolloutBy, usize),
         freshness: &Freshness,
         lookup: impl FnOnce(&State, TimeBounds, &CancelToken) -> Result<Vec<T>, LookupError> + Send + 'static,
     ) -> Result<ListResult<T>, NoAnswer> {
@@ -247,7 +248,7 @@ impl Shared {
                 Ok((lookup(state, now, cancel_token), state.since()))
             })?;
             match found {
-                Ok(found) if found.len() > MAX_LIST_ITEMS => Err(NoAnswer::Large),
+                Ok(found) if found.len() > most => Err(NoAnswer::Large),
                 Ok(all) => Ok(ListResult { all, zookie, since }),
                 Err(LookupError::Store(StoreError::NotInMemory)) => Err(NoAnswer::NotHeld),
                 Err(LookupError::Check(error)) => Err(error.into()),
@@ -271,12 +272,15 @@ fn is_budget_exceeded(error: &CheckError) -> bool {
     )
 }
 
-/// All batches of a lookup; stops when there are too many results for an edge.
-fn gather<T>(mut next: impl FnMut() -> Result<Option<Vec<T>>, LookupError>) -> Result<Vec<T>, LookupError> {
+/// All batches of a lookup; stops when there are more than `most` results.
+fn gather<T>(
+    most: usize,
+    mut next: impl FnMut() -> Result<Option<Vec<T>>, LookupError>,
+) -> Result<Vec<T>, LookupError> {
     let mut all = Vec::new();
     while let Some(batch) = next()? {
         all.extend(batch);
-        if all.len() > MAX_LIST_ITEMS {
+        if all.len() > most {
             break;
         }
     }

@@ -30,7 +30,7 @@ pub use envoy::ExtAuthz;
 pub use gate::{DECISION_TIMEOUT, Gate, explain};
 pub use gate_decision::{GateDecision, Grant, OriginalRequest};
 pub use id_encoding::{from_id, to_id};
-pub use paged_lookup::PagedLookup;
+pub use paged_lookup::{PagedLookup, SearchPage};
 pub use response::GRANTED;
 // The public items of `quorate-edge` name these, so its users reach them here.
 pub use quorate_audit as audit;

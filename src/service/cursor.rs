@@ -7,6 +7,7 @@
 //!      | 2 (u8) | time of the first page in ms (u64) | candidates processed (u64)
 //!      | 3 (u8)
 //!      | 4 (u8) | updates of the next transaction that were reported (u64)
+//!      | 5 (u8) | as for 2, but the candidates are those of a depth-first walk
 //! ```
 //! All numbers are big-endian, the checksum covers what precedes it, and the text is base64url without padding. The
 //! first bit is set so that no cursor passes for the zookie of a later version.
@@ -14,6 +15,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use quorate_consistency::{Zookie, is_of_spicedb};
+use quorate_core::engine::WalkOrder;
 use quorate_core::model::{
     Error, ErrorCode, Lineage, ObjectRef, RelationName, Revision, SchemaVersionId, StoreId, SubjectRef, TimestampMs,
     Tuple, TupleKey, limits,
@@ -26,6 +28,7 @@ const AFTER_TUPLE: u8 = 1;
 const AFTER_CANDIDATES: u8 = 2;
 const AFTER_DELETION: u8 = 3;
 const AFTER_CHANGES: u8 = 4;
+const AFTER_DEPTH_FIRST_CANDIDATES: u8 = 5;
 const DIGEST_BYTES: usize = 16;
 /// A buffer size that fits most cursors.
 const USUAL_BYTES: usize = 128;
@@ -77,17 +80,21 @@ impl Digest {
     }
 }
 
+/// What all pages of a lookup must share to find the same candidates.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct WalkParameters {
+    /// When the first page was requested: every page walks the relationships that were valid then.
+    pub(crate) walked_at: TimestampMs,
+    pub(crate) order: WalkOrder,
+}
+
 /// The position after which a stream continues.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum StreamPosition {
     /// The last relationship that was returned, or deleted.
     Tuple(TupleKey),
     /// The candidates of a lookup that were processed.
-    Candidates {
-        /// When the first page was requested: every page walks the relationships that were valid then.
-        walked_at: TimestampMs,
-        count: u64,
-    },
+    Candidates { walk: WalkParameters, count: u64 },
     /// A deletion whose outcome has no position: the filter finds what is left.
     Deletion,
     /// All changes up to the state of the cursor, and some updates of the next transaction.
@@ -114,6 +121,19 @@ impl Cursor {
     /// A cursor that continues after `after`, in the state that `zookie` names.
     pub(crate) fn after(zookie: Zookie, digest: Digest, after: StreamPosition) -> Self {
         Self { lineage: zookie.lineage, revision: zookie.revision, digest, after }
+    }
+
+    /// A cursor after `count` candidates of the list with this name.
+    #[cfg(test)]
+    pub(crate) fn of_test_list(name: &str, count: u64) -> Self {
+        let walk = WalkParameters { walked_at: TimestampMs(0), order: WalkOrder::DepthFirst };
+        let digest = Digest([0; DIGEST_BYTES]).and(name.as_bytes());
+        Self {
+            lineage: Lineage(1),
+            revision: Revision::new(1),
+            digest,
+            after: StreamPosition::Candidates { walk, count },
+        }
     }
 
     pub(crate) fn encode(&self) -> String {
@@ -161,6 +181,21 @@ impl Cursor {
         rest.is_empty().then_some(Self { lineage, revision, digest, after })
     }
 
+    /// Whether both belong to one list of a lookup, and `other` is at the same place or a later one.
+    pub(crate) fn leads_to(&self, other: &Self) -> bool {
+        let is_earlier = match (&self.after, &other.after) {
+            (StreamPosition::Candidates { walk, count }, StreamPosition::Candidates { walk: same, count: later }) => {
+                walk == same && count <= later
+            }
+            // A list of subjects with a wildcard is in the order of their ids.
+            (StreamPosition::Tuple(last), StreamPosition::Tuple(later)) => {
+                last.subject.object.object_id <= later.subject.object.object_id
+            }
+            _ => false,
+        };
+        is_earlier && (self.lineage, self.revision, self.digest) == (other.lineage, other.revision, other.digest)
+    }
+
     /// Refuses a cursor of another cluster or another request.
     pub(crate) fn belongs(&self, lineage: Lineage, digest: Digest) -> Result<(), Error> {
         if self.lineage != lineage {
@@ -185,9 +220,9 @@ pub(crate) struct LookupCursors {
 }
 
 impl LookupCursors {
-    /// The cursors of a lookup whose first page was requested at `walked_at`, in the state that `zookie` names.
-    pub(crate) fn new(zookie: Zookie, digest: Digest, walked_at: TimestampMs) -> Self {
-        let mut start = Cursor::after(zookie, digest, StreamPosition::Candidates { walked_at, count: 0 }).body();
+    /// The cursors of a lookup in the state that `zookie` names.
+    pub(crate) fn new(zookie: Zookie, digest: Digest, walk: WalkParameters) -> Self {
+        let mut start = Cursor::after(zookie, digest, StreamPosition::Candidates { walk, count: 0 }).body();
         start.truncate(start.len() - COUNT_BYTES);
         Self { checksum: crc32c::crc32c(&start), start: URL_SAFE_NO_PAD.encode(start) }
     }
@@ -225,10 +260,10 @@ impl StreamPosition {
         }
     }
 
-    /// Time and count of a lookup; an error if the cursor belongs to another kind of request.
-    pub(crate) fn candidates(self) -> Result<(TimestampMs, u64), Error> {
+    /// The walk and the count of a lookup; an error if the cursor belongs to another kind of request.
+    pub(crate) fn candidates(self) -> Result<(WalkParameters, u64), Error> {
         match self {
-            Self::Candidates { walked_at, count } => Ok((walked_at, count)),
+            Self::Candidates { walk, count } => Ok((walk, count)),
             Self::Tuple(_) => Err(invalid("it belongs to a read; use it with that request")),
             Self::Deletion => Err(invalid(OF_DELETION)),
             Self::Changes { .. } => Err(invalid(OF_CHANGES)),
@@ -242,8 +277,11 @@ impl StreamPosition {
                 bytes.push(AFTER_CHANGES);
                 bytes.extend(reported.to_be_bytes());
             }
-            Self::Candidates { walked_at: TimestampMs(millis), count } => {
-                bytes.push(AFTER_CANDIDATES);
+            Self::Candidates { walk: WalkParameters { walked_at: TimestampMs(millis), order }, count } => {
+                bytes.push(match order {
+                    WalkOrder::BreadthFirst => AFTER_CANDIDATES,
+                    WalkOrder::DepthFirst => AFTER_DEPTH_FIRST_CANDIDATES,
+                });
                 bytes.extend(millis.to_be_bytes());
                 bytes.extend(count.to_be_bytes());
             }
@@ -277,10 +315,11 @@ impl StreamPosition {
                     subject: SubjectRef::kept(subject_type, subject_id, subject_relation).ok()?,
                 }))
             }
-            [AFTER_CANDIDATES] => Some(Self::Candidates {
-                walked_at: TimestampMs(u64::from_be_bytes(read_array(rest)?)),
-                count: u64::from_be_bytes(read_array(rest)?),
-            }),
+            [kind @ (AFTER_CANDIDATES | AFTER_DEPTH_FIRST_CANDIDATES)] => {
+                let order = if kind == AFTER_CANDIDATES { WalkOrder::BreadthFirst } else { WalkOrder::DepthFirst };
+                let walk = WalkParameters { walked_at: TimestampMs(u64::from_be_bytes(read_array(rest)?)), order };
+                Some(Self::Candidates { walk, count: u64::from_be_bytes(read_array(rest)?) })
+            }
             [AFTER_DELETION] => Some(Self::Deletion),
             [AFTER_CHANGES] => Some(Self::Changes { reported: u64::from_be_bytes(read_array(rest)?) }),
             _ => None,
@@ -329,10 +368,32 @@ mod tests {
         }
     }
 
+    fn candidates(millis: u64, order: WalkOrder, count: u64) -> StreamPosition {
+        StreamPosition::Candidates { walk: WalkParameters { walked_at: TimestampMs(millis), order }, count }
+    }
+
+    #[test]
+    fn a_cursor_leads_only_to_later_places_of_its_list() {
+        let at = |millis, order, count| Cursor { after: candidates(millis, order, count), ..cursor("") };
+        let (broad, deep) = (WalkOrder::BreadthFirst, WalkOrder::DepthFirst);
+        let kept = at(7, deep, 8);
+        assert!(kept.leads_to(&kept) && kept.leads_to(&at(7, deep, 9)));
+        for other in [
+            at(7, deep, 7),
+            at(6, deep, 9),
+            at(7, broad, 9),
+            cursor(""),
+            Cursor { revision: Revision::new(13), ..kept.clone() },
+            Cursor { digest: Digest::new(StoreId::DEFAULT, EVERYTHING), ..kept.clone() },
+        ] {
+            assert!(!kept.leads_to(&other), "{other:?}");
+        }
+    }
+
     #[test]
     fn a_cursor_survives_the_round_trip() {
-        let candidates = StreamPosition::Candidates { walked_at: TimestampMs(7), count: 8 };
-        let others = [candidates, StreamPosition::Deletion, StreamPosition::Changes { reported: 9 }]
+        let [broad, deep] = [WalkOrder::BreadthFirst, WalkOrder::DepthFirst].map(|order| candidates(7, order, 8));
+        let others = [broad, deep, StreamPosition::Deletion, StreamPosition::Changes { reported: 9 }]
             .map(|after| Cursor { after, ..cursor("") });
         for cursor in others.into_iter().chain([cursor(""), cursor("member")]) {
             assert_eq!(Cursor::decode(&cursor.encode()), Ok(cursor));
@@ -343,10 +404,10 @@ mod tests {
     fn the_cursors_of_a_lookup_are_those_that_are_encoded_one_by_one() {
         let zookie = Zookie { lineage: Lineage(11), shard: 0, revision: Revision::new(12), store: StoreId::DEFAULT };
         let digest = Digest::new(StoreId::DEFAULT, EVERYTHING);
-        let walked_at = TimestampMs(1_700_000_000_000);
-        let cursors = LookupCursors::new(zookie, digest, walked_at);
+        let walk = WalkParameters { walked_at: TimestampMs(1_700_000_000_000), order: WalkOrder::DepthFirst };
+        let cursors = LookupCursors::new(zookie, digest, walk);
         for count in [0, 1, 500, u64::MAX] {
-            let cursor = Cursor::after(zookie, digest, StreamPosition::Candidates { walked_at, count });
+            let cursor = Cursor::after(zookie, digest, StreamPosition::Candidates { walk, count });
             assert_eq!(cursors.after(count), cursor.encode());
         }
     }

@@ -7,6 +7,7 @@
 
 mod batches;
 mod filter;
+mod page;
 mod rollout;
 mod subject_pages;
 
@@ -14,24 +15,25 @@ use std::sync::Arc;
 
 pub use filter::FilterAnswer;
 use futures::future::BoxFuture;
+use page::{Page, PageSize};
 use quorate_consistency::{AnswerTypes, RaisedFloor, Zookie};
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::{
     self, BatchContext, CancelToken, ExpandedTree, FoundResource, FoundSubject, LookupBudget, ResourceLookup,
-    ResourceQuery, SubjectQuery,
+    ResourceQuery, SubjectQuery, WalkOrder,
 };
-use quorate_core::model::{Decision, Error, ObjectId, ObjectRef, RelationName, RolloutBy, Tuple, limits};
+use quorate_core::model::{Decision, Error, ObjectId, ObjectRef, RelationName, RolloutBy, Tuple};
+use quorate_state_machine::FeatureLevel;
 use quorate_storage::store::TupleReader;
 pub(crate) use rollout::Division;
 pub use subject_pages::SubjectCursors;
 use tokio::sync::watch;
 
 use crate::backend::{Backend, QueryState, ReadPath};
-use crate::cursor::{Digest, LookupCursors, StreamPosition};
+use crate::cursor::{Cursor, Digest, LookupCursors, StreamPosition, WalkParameters};
 use crate::request_digest::PagedRead;
 use crate::schema_cache::ReadySchema;
 use crate::stream_sender::StreamReceiver;
-use crate::tuples::validation;
 use crate::{Call, Consistency};
 
 /// Batches that wait for the reader.
@@ -103,6 +105,8 @@ pub struct SubjectStream {
     /// Each subject once. It ends after the last batch, or after an error. Dropping it ends the lookup.
     pub batches: StreamReceiver<Vec<FoundSubject>>,
     pub cursors: SubjectCursors,
+    /// Whether it is a page of a search that every node can continue at a cursor.
+    pub is_resumable_search: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -148,8 +152,19 @@ impl LookupService {
         call: Call,
         request: LookupResources,
     ) -> BoxFuture<'_, Result<ResourceStream, Error>> {
+        self.search_resources(call, request, None)
+    }
+
+    /// The same, for a page of `search_page` results of an AuthZEN search, if that is given. The stream then ends one result after
+    /// that page, and each page may have its own size.
+    pub fn search_resources(
+        &self,
+        call: Call,
+        request: LookupResources,
+        search_page: Option<usize>,
+    ) -> BoxFuture<'_, Result<ResourceStream, Error>> {
         Box::pin(async move {
-            validation::check_limit(request.limit, limits::LOOKUP_LIMIT)?;
+            let size = PageSize::new(request.limit, search_page)?;
             let digest = request.digest(call);
             let types = AnswerTypes::Type(&request.query.resource_type);
             let (read_context, resume_position) = self
@@ -161,8 +176,10 @@ impl LookupService {
             let now = read_context.now;
             let zookie = read_context.zookie;
             let raised = read_context.raised.clone();
-            let (walked_at, count) = resume_position.map(StreamPosition::candidates).transpose()?.unwrap_or((now, 0));
-            let LookupResources { query, context, limit, cursor, .. } = request;
+            let order = if self.has_resumable_lists()? { WalkOrder::DepthFirst } else { WalkOrder::BreadthFirst };
+            let first_page = (WalkParameters { walked_at: now, order }, 0);
+            let (walk, count) = resume_position.map(StreamPosition::candidates).transpose()?.unwrap_or(first_page);
+            let LookupResources { query, context, cursor, .. } = request;
             let version = read_context.version_of_list(&query.subject.object);
             self.backend.refuse_silent(call, &read_context, version, &query.resource_type, &query.permission).await?;
             let check_context = read_context.check_context(context);
@@ -173,40 +190,43 @@ impl LookupService {
             }
             let version = divided.as_ref().map_or(version, |divided| divided.walked);
             let begin = move |ready: &ReadySchema, bounds: LookupBudget| {
-                ResourceLookup::new(&ready.plan, query.clone(), check_context.clone(), walked_at, count, bounds)
+                ResourceLookup::new(&ready.plan, query.clone(), check_context.clone(), walk.walked_at, count, bounds)
+                    .map(|lookup| lookup.in_order(&ready.plan, walk.order))
             };
-            // Results beyond the limit must not be evaluated.
-            let mut left = if limit == 0 { usize::MAX } else { limit };
-            let cursors = LookupCursors::new(zookie, digest, walked_at);
-            let page_end = self.page_end(cursor.is_none());
+            let cursors = LookupCursors::new(zookie, digest, walk);
+            let mut page = Page::new(size, cursor.is_none(), &self.backend.pool.walks);
             let (known_objects_sender, is_of_known_objects) = watch::channel(None);
             let next = move |mut lookup: ResourceLookup,
                              ready: &ReadySchema,
                              tuples: &dyn TupleReader,
                              batch_context: &BatchContext| {
-                let found = lookup.next_batch(&ready.plan, tuples, batch_context, left)?;
+                let found = lookup.next_batch(&ready.plan, tuples, batch_context, page.left)?;
                 known_objects_sender.send_replace(Some(lookup.is_of_known_objects()));
                 let Some(mut found) = found else { return Ok(None) };
                 if let Some(divided) = &divided {
                     found = divided.apply(tuples, batch_context, found)?;
                 }
-                left -= found.len();
+                let lookup = page.add(&found, lookup, |last: &FoundResource| {
+                    Cursor::after(zookie, digest, StreamPosition::Candidates { walk, count: last.position })
+                });
                 let with_cursor = |FoundResource { id, decision, position }| ResourceWithCursor {
                     id,
                     decision,
                     cursor: cursors.after(position),
                 };
                 let batch: Vec<ResourceWithCursor> = found.into_iter().map(with_cursor).collect();
-                if let Some(last) = batch.last().filter(|_| left == 0 && !lookup.is_over()) {
-                    page_end(last.cursor.clone(), lookup);
-                    return Ok(Some((batch, None)));
-                }
-                Ok(Some((batch, (!lookup.is_over()).then_some(lookup))))
+                Ok(Some((batch, lookup)))
             };
-            let batches =
-                self.stream_lookup(call, read_context, version, (cursor.as_deref(), limit), begin, next).await?;
+            let batches = self
+                .stream_lookup(call, read_context, version, (cursor.as_deref(), size.results()), begin, next)
+                .await?;
             Ok(ResourceStream { zookie, raised, batches, is_of_known_objects })
         })
+    }
+
+    /// Whether every node understands the newer cursors and page tokens.
+    fn has_resumable_lists(&self) -> Result<bool, Error> {
+        Ok(self.backend.views()?.level() >= FeatureLevel::RESUMABLE_LISTS)
     }
 
     /// Looks up all subjects.
@@ -247,7 +267,7 @@ mod tests {
     use std::time::Instant;
 
     use quorate_core::engine::CheckItem;
-    use quorate_core::model::{ErrorCode, Revision, SubjectRef, TypeName, UpdateKind};
+    use quorate_core::model::{ErrorCode, Revision, SubjectRef, TypeName, UpdateKind, limits};
 
     use super::*;
     use crate::overload::Work;
@@ -324,22 +344,60 @@ mod tests {
         assert!(zookies.iter().all(|zookie| zookie.revision == zookies[0].revision));
     }
 
+    /// Takes the walk that is kept for the page after `found`. Returns how many candidates that walk has found.
+    fn take_walk(services: &Services, found: &ResourceWithCursor) -> Option<u64> {
+        let cursor = Cursor::decode(&found.cursor).expect("a cursor");
+        services.lookups.backend.pool.walks.resume::<ResourceLookup>(&cursor).map(|lookup| lookup.position())
+    }
+
     #[tokio::test]
     async fn a_later_page_takes_over_the_walk_and_can_be_repeated_without_it() {
-        let (_, services) = with_tuples((0..9).map(|n| format!("document:v{n}#viewer@user:b"))).await;
+        let (_, services) = with_tuples((0..13).map(|n| format!("document:v{n}#viewer@user:b"))).await;
         let page = async |after: Option<&ResourceWithCursor>| {
             let request = documents_of("b", 2, after.map(|found| found.cursor.clone()));
             collect(services.lookups.lookup_resources(call(), request).await.expect("valid")).await
         };
-        let is_kept = |after: &ResourceWithCursor| {
-            services.lookups.backend.pool.walks.resume::<ResourceLookup>(&after.cursor).is_some()
-        };
         let first = page(None).await;
-        assert!(!is_kept(&first[1]));
+        assert_eq!(take_walk(&services, &first[1]), None);
         let second = page(first.last()).await;
         let third = page(second.last()).await;
-        assert_eq!((is_kept(&second[1]), is_kept(&third[1])), (false, true));
-        assert_eq!(page(second.last()).await, third);
+        let fourth = page(third.last()).await;
+        assert_eq!([&third, &fourth].map(|page| take_walk(&services, &page[1])), [None, Some(8)]);
+
+        // The third page goes to another node.
+        assert_eq!([page(first.last()).await, page(third.last()).await], [second.clone(), fourth.clone()]);
+        assert_eq!([&second, &fourth].map(|page| take_walk(&services, &page[1])), [None, Some(8)]);
+    }
+
+    #[tokio::test]
+    async fn a_search_looks_one_result_ahead_and_keeps_its_walk_before_that_result() {
+        let (_, services) = with_tuples((0..9).map(|n| format!("document:v{n}#viewer@user:b"))).await;
+        let page = async |size: usize, after: Option<&ResourceWithCursor>| {
+            let request = documents_of("b", 0, after.map(|found| found.cursor.clone()));
+            collect(services.lookups.search_resources(call(), request, Some(size)).await.expect("valid")).await
+        };
+        let first = page(1, None).await;
+        let second = page(3, Some(&first[0])).await;
+        let third = page(2, Some(&second[2])).await;
+        assert_eq!(ids(&[first, second, third.clone()].concat()).join(" "), "v0 v1 v1 v2 v3 v4 v4 v5 v6");
+        assert_eq!([(); 2].map(|()| take_walk(&services, &third[1])), [Some(6), None]);
+    }
+
+    #[tokio::test]
+    async fn a_list_keeps_its_order_when_the_feature_level_is_raised() {
+        let (node, services) = TestNode::start_at_first_level();
+        node.raise(FeatureLevel::OLDEST_SERVED);
+        write(&services, (0..4).map(|n| format!("document:v{n}#viewer@user:b"))).await;
+        let page = async |after: Option<&ResourceWithCursor>| {
+            let request = documents_of("b", 2, after.map(|found| found.cursor.clone()));
+            let found = collect(services.lookups.lookup_resources(call(), request).await.expect("valid")).await;
+            let cursor = Cursor::decode(&found[1].cursor).expect("a cursor");
+            (cursor.after.candidates().expect("of a lookup").0.order, found)
+        };
+        let (order, first) = page(None).await;
+        node.raise(FeatureLevel::RESUMABLE_LISTS);
+        let orders = [order, page(first.last()).await.0, page(None).await.0];
+        assert_eq!(orders, [WalkOrder::BreadthFirst, WalkOrder::BreadthFirst, WalkOrder::DepthFirst]);
     }
 
     #[tokio::test]

@@ -20,6 +20,8 @@ use quorate_runtime::sharing::{Claim, Client, FairLimit};
 use quorate_runtime::telemetry::METRICS;
 use tokio::time::{Instant, sleep_until, timeout};
 
+use crate::cursor::Cursor;
+
 /// The limit, and that limit on the smallest node.
 const BUDGET: MemorySize = MemorySize::Percent(15);
 const MIN_BUDGET_BYTES: usize = 32 << 20;
@@ -41,7 +43,7 @@ pub(crate) trait Walk: Send + 'static {
     }
     /// Frees the memory; later batches repeat the walk.
     fn forget(&mut self, plan: &Plan);
-    /// Takes over the walk of the previous page.
+    /// Takes over the walk of an earlier page.
     fn continuing(self, previous: Self) -> Self;
 }
 
@@ -117,15 +119,15 @@ impl WalkMemory {
     }
 
     /// Keeps the walk of a long list for the page after `cursor`, unless a lookup is waiting for memory.
-    pub(crate) fn pause(&self, client: &Client, cursor: String, walk: impl Walk) {
+    pub(crate) fn pause(&self, client: &Client, cursor: Cursor, walk: impl Walk) {
         if walk.is_long() && self.limit.lacking() == 0 && walk.bytes() <= self.bytes / 2 {
             let claim = self.limit.force_claim(client.clone(), walk.bytes());
             self.paused.keep(cursor, Box::new(walk), claim, self.bytes / 2);
         }
     }
 
-    /// The walk that was kept for the page after `cursor`.
-    pub(crate) fn resume<W: Walk>(&self, cursor: &str) -> Option<W> {
+    /// The kept walk that is nearest before `cursor`.
+    pub(crate) fn resume<W: Walk>(&self, cursor: &Cursor) -> Option<W> {
         self.paused.take(cursor)?.downcast().ok().map(|walk| *walk)
     }
 
@@ -311,10 +313,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_paused_walk_is_charged_and_yields_to_a_running_lookup() {
         let (node, client) = (Node::new(), Client::new("acme", "app"));
-        let pause = |cursor: &str| {
-            node.memory.pause(&client, cursor.to_owned(), CountedWalk { objects: LIMIT / 4, all: Arc::default() });
+        let cursor = |list: &str| Cursor::of_test_list(list, 1);
+        let pause = |list: &str| {
+            node.memory.pause(&client, cursor(list), CountedWalk { objects: LIMIT / 4, all: Arc::default() });
         };
-        let is_kept = |cursor| node.memory.resume::<CountedWalk>(cursor).is_some();
+        let is_kept = |list: &str| node.memory.resume::<CountedWalk>(&cursor(list)).is_some();
         ["oldest", "second", "third"].into_iter().for_each(pause);
         assert_eq!(node.memory.limit.held(), LIMIT / 2 * OBJECT_BYTES);
         assert_eq!(["oldest", "second", "second"].map(is_kept), [false, true, false]);
@@ -322,6 +325,18 @@ mod tests {
         let lookups = ["acme", "other"].map(|store| node.look_up(store, LIMIT / 2, 1, Duration::ZERO));
         timeout(Duration::from_secs(1), join_all(lookups)).await.expect("none waits");
         assert!(!is_kept("third"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_page_takes_the_walk_that_is_nearest_before_its_cursor() {
+        let (node, client) = (Node::new(), Client::new("acme", "app"));
+        for count in [4, 6, 5, 8] {
+            let walk = CountedWalk { objects: count, all: Arc::default() };
+            node.memory.pause(&client, Cursor::of_test_list("list", count as u64), walk);
+        }
+        let cursor = Cursor::of_test_list("list", 7);
+        let taken = [(); 4].map(|()| node.memory.resume::<CountedWalk>(&cursor).map(|walk| walk.objects));
+        assert_eq!(taken, [Some(6), Some(5), Some(4), None]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -117,6 +117,8 @@ impl FeatureLevel {
     pub const REUSABLE_IDEMPOTENCY_KEYS: Self = Self(17);
     /// Changes that take several entries are staged, and published at their end.
     pub const STAGED_JOBS: Self = Self(17);
+    /// Nodes return the cursors of depth-first lookups, and page tokens of AuthZEN that contain a cursor of subjects.
+    pub const RESUMABLE_LISTS: Self = Self(17);
 
     /// The lowest level at which a node serves data. A leader raises a lower level by itself, and a peer that does not support
     /// this level is refused. Logs and states of lower levels still open.

@@ -44,6 +44,9 @@ pub const RELATIONSHIP_COUNT: &str = "x-quorate-relationship-count";
 pub const PROOF: &str = "x-quorate-proof";
 /// `true` if a person has typed the query. A closed cluster answers such a query, if its key has the scope `admin`.
 pub const INTERACTIVE: &str = "x-quorate-interactive";
+/// In a lookup without a limit: the size of the AuthZEN page that it is for. In the response to a lookup of subjects: all nodes can
+/// continue that search at a cursor.
+pub const SEARCH_PAGE: &str = "x-quorate-search-page";
 
 // Writes.
 

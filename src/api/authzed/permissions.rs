@@ -14,7 +14,7 @@ use quorate_convert::{
     ProofForm, ProofRecipient, encode_batch, encode_found_resource, encode_found_subject, to_check_item,
     to_check_items, with_known_objects,
 };
-use quorate_core::model::{Error, KeyBinding, UpdateKind};
+use quorate_core::model::{Error, ErrorCode, KeyBinding, UpdateKind};
 use quorate_io::detach_stream;
 use quorate_runtime::request_attributes::{note_answer, note_request};
 use quorate_service::{Call, Explain, QueryState, Services, StreamReceiver};
@@ -202,11 +202,13 @@ impl PermissionsService for Permissions {
         let (call, request) = read_call(&self.services, request, |message| &mut message.consistency).await?;
         let binding = binding(&request)?;
         let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
+        let search_page = search_page(request.metadata())?;
         let lookup =
             convert::to_lookup_resources(call.language, request.into_inner(), contextual).map_err(to_status)?;
         note_request(|| summary::with_contextual(summary::resources(&lookup.query), &lookup.contextual));
         binding.require(&lookup.query.resource_type).map_err(to_status)?;
-        let mut answer = self.services.lookups.lookup_resources(call, lookup).await.map_err(redacted(&binding))?;
+        let answer = self.services.lookups.search_resources(call, lookup, search_page).await;
+        let mut answer = answer.map_err(redacted(&binding))?;
         let is_of_known_objects = answer.is_of_known_objects().await;
         let zookie = answer.zookie.encode();
         let results = encode_batches(answer.batches, binding, move |found, out| {
@@ -225,19 +227,24 @@ impl PermissionsService for Permissions {
         let (call, request) = read_call(&self.services, request, |message| &mut message.consistency).await?;
         let binding = binding(&request)?;
         let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
+        let search_page = search_page(request.metadata())?;
         let (lookup, limit, cursor) =
             convert::to_lookup_subjects(call.language, request.into_inner(), contextual).map_err(to_status)?;
         note_request(|| summary::with_contextual(summary::subjects(&lookup.query), &lookup.contextual));
         binding.require(&lookup.query.resource.object_type).map_err(to_status)?;
-        let answer =
-            self.services.lookups.page_of_subjects(call, lookup, limit, cursor).await.map_err(redacted(&binding))?;
+        let answer = self.services.lookups.search_subjects(call, lookup, (limit, cursor), search_page).await;
+        let answer = answer.map_err(redacted(&binding))?;
         let zookie = answer.zookie.encode();
         let cursors = answer.cursors;
         let results = encode_batches(answer.batches, binding, move |found, out| {
             let cursor = cursors.after(&found);
             encode_found_subject(&zookie, found, Some(cursor.as_str()), out);
         });
-        Ok(detach_stream(respond(results, answer.raised.as_ref()), CallMessage::into_bytes))
+        let mut response = respond(results, answer.raised.as_ref());
+        if let Some(size) = search_page.filter(|_| answer.is_resumable_search) {
+            response.metadata_mut().insert(metadata::SEARCH_PAGE, size.into());
+        }
+        Ok(detach_stream(response, CallMessage::into_bytes))
     }
 
     async fn import_bulk_relationships(
@@ -294,6 +301,15 @@ impl PermissionsService for Permissions {
         let raised = answer.raised.clone();
         Ok(respond(convert::from_bulk_check(request.items, answer, recipient), raised.as_ref()))
     }
+}
+
+/// The size of the AuthZEN page that a lookup is for.
+fn search_page(given: &MetadataMap) -> Result<Option<usize>, Status> {
+    let Some(value) = given.get(metadata::SEARCH_PAGE) else { return Ok(None) };
+    value.to_str().ok().and_then(|text| text.parse().ok()).map(Some).ok_or_else(|| {
+        let message = format!("{} must be a number of results", metadata::SEARCH_PAGE);
+        to_status(Error::new(ErrorCode::InvalidArgument, message))
+    })
 }
 
 /// Converts the error of a query for a key with this binding.

@@ -249,9 +249,9 @@ async fn an_error_is_the_last_line() {
     assert!(lines[0]["result"].is_object() && lines[1]["error"].is_object(), "{lines:?}");
 }
 
-/// The next page would begin one result too late.
+/// A token that counts results would make the next page begin one result too late.
 #[tokio::test]
-async fn a_page_of_subjects_is_refused_if_one_on_an_earlier_page_has_expired() {
+async fn a_page_of_subjects_skips_nobody_if_one_on_an_earlier_page_has_expired() {
     const HOUR_MS: u64 = 3_600_000;
     const HEADERS: [(&str, &str); 2] = [("authorization", "Bearer a key"), ("content-type", "application/json")];
     let site = Site::start().await;
@@ -274,7 +274,9 @@ async fn a_page_of_subjects_is_refused_if_one_on_an_earlier_page_has_expired() {
     let token = first["page"]["next_token"].as_str().expect("there are more");
     assert_eq!(ask(token).await.json()["results"][0]["id"], "bob");
     *site.node.ahead_ms.lock() = 2 * HOUR_MS;
-    let refused = ask(token).await;
+    assert_eq!(ask(token).await.json()["results"][0]["id"], "bob");
+    let (without_cursor, _) = token.rsplit_once('.').expect("it ends with a cursor");
+    let refused = ask(&format!("{without_cursor}.")).await;
     assert_eq!(refused.code, StatusCode::SERVICE_UNAVAILABLE, "{refused:?}");
     assert_eq!(ask("").await.json()["results"][0]["id"], "bob");
 }

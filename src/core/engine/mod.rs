@@ -38,6 +38,6 @@ pub use filter::{
 };
 pub use lookup::{
     BatchContext, ExcludedSubject, FoundResource, FoundSubject, LookupBudget, LookupError, ResourceLookup,
-    ResourceQuery, RolloutCheck, SubjectLookup, SubjectQuery,
+    ResourceQuery, RolloutCheck, SubjectLookup, SubjectQuery, WalkOrder,
 };
 pub use plan::Plan;

@@ -4,18 +4,14 @@
 use futures::FutureExt as _;
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::{ResourceQuery, SubjectQuery};
-use quorate_core::model::TypeName;
-use quorate_gate::{FoundObjects, Freshness, Page, PagedLookup};
+use quorate_gate::{FoundObjects, Freshness, Page, PagedLookup, SearchPage};
 use quorate_wire::authzed::v1::{LookupResourcesRequest, LookupSubjectsRequest};
 use tonic::transport::Channel;
 use tonic::{Request, Response};
 
 use super::handlers::{Front, Lookup, NodeResponse, Paging, node};
-use crate::answer::NoAnswer;
 use crate::call_record::note_forwarded;
 use crate::forwarding::forwarded_consistency;
-use crate::queries::ListResult;
-use crate::shared::Shared;
 
 /// Precedes the token of a node. Those of an edge begin with a digit.
 const NODE_TOKEN_PREFIX: &str = "n.";
@@ -51,8 +47,8 @@ pub(super) fn relay_page(mut found: FoundObjects) -> FoundObjects {
 /// Asks a node for a page of resources.
 pub(super) fn resource_page(channel: Channel, request: Request<PagedLookup<ResourceQuery>>) -> NodePage {
     let (metadata, extensions, lookup) = request.into_parts();
-    let call = move |message: LookupResourcesRequest| {
-        let request = Request::from_parts(metadata, extensions, message);
+    let call = move |message: LookupResourcesRequest, page: SearchPage| {
+        let request = page.add_to(Request::from_parts(metadata, extensions, message));
         let mut client = node(channel);
         async move { client.lookup_resources(request).await }
     };
@@ -62,30 +58,10 @@ pub(super) fn resource_page(channel: Channel, request: Request<PagedLookup<Resou
 /// Asks a node for a page of subjects.
 pub(super) fn subject_page(channel: Channel, request: Request<PagedLookup<SubjectQuery>>) -> NodePage {
     let (metadata, extensions, lookup) = request.into_parts();
-    let call = move |message: LookupSubjectsRequest| {
-        let request = Request::from_parts(metadata.clone(), extensions.clone(), message);
+    let call = move |message: LookupSubjectsRequest, page: SearchPage| {
+        let request = page.add_to(Request::from_parts(metadata.clone(), extensions.clone(), message));
         let mut client = node(channel.clone());
         async move { client.lookup_subjects(request).await }
     };
     async move { lookup.subjects(call).await.map(Response::new) }.boxed()
-}
-
-impl Shared {
-    /// Leaves a search of several pages to a node if the type has a floor: the edge may meet the floor for the first page,
-    /// and miss it for the next.
-    pub(super) fn pageable<T>(
-        &self,
-        found: ListResult<T>,
-        about: &TypeName,
-        page: &Page,
-    ) -> Result<ListResult<T>, NoAnswer> {
-        if !self.settings.forwards || page.token.is_some() || found.all.len() <= page.max_results() {
-            return Ok(found);
-        }
-        let state = self.state.load_full().ok_or(NoAnswer::Unavailable)?;
-        match state.floors.strictest([about]) {
-            Some((_, by)) => Err(NoAnswer::BelowFloor(by)),
-            None => Ok(found),
-        }
-    }
 }

@@ -12,7 +12,7 @@ use quorate_convert::{
 };
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::{CheckItem, FoundResource, FoundSubject, ResourceQuery, SubjectQuery};
-use quorate_core::model::{Decision, Error, KeyBinding, TypeName, limits};
+use quorate_core::model::{Decision, Error, KeyBinding, limits};
 use quorate_gate::{Freshness as GatewayFreshness, Page, bulk_decision, check_request};
 use quorate_wire::authzed::v1::check_bulk_permissions_pair::Response as PairResponse;
 use quorate_wire::authzed::v1::permissions_service_client::PermissionsServiceClient;
@@ -32,7 +32,7 @@ use crate::call_record::note_forwarded;
 use crate::cluster_client::Pace;
 use crate::forwarding::{ForwardError, forwarded_consistency};
 use crate::freshness::Freshness;
-use crate::queries::ListResult;
+use crate::queries::{ListResult, MAX_LIST_ITEMS};
 use crate::shared::Shared;
 
 /// The protocol that a query came by, with what its request requires of the answer.
@@ -203,8 +203,8 @@ pub(super) enum Paging<'a> {
     All,
     /// A page by limit and cursor. All such pages must come from one state, which only a node keeps.
     Cursor,
-    /// A page of an AuthZEN search. A search stays where its first page came from: a node may find the same results in another
-    /// order.
+    /// A page of an AuthZEN search. A search of several pages is left to a node, which keeps the state and the walk. If no node
+    /// answers, the edge pages it. A search stays where its first page came from: a node may find the results in another order.
     Search(&'a Page),
 }
 
@@ -232,11 +232,10 @@ pub(super) async fn lookup_resources<M: Clone, A>(
     context: CaveatContext,
     lookup: Lookup<'_, M, A>,
 ) -> Result<LookupResult<FoundResource, A>, ForwardError> {
-    let resource_type = query.resource_type.clone();
-    keys::require(keys::RESOURCES, [&resource_type])?;
+    keys::require(keys::RESOURCES, [&query.resource_type])?;
     lookup.front.limit_context(&context)?;
-    let found = shared.resources(query, context, &lookup.freshness()).await;
-    lookup.finish(shared, &resource_type, found).await
+    let freshness = lookup.freshness();
+    lookup.answer(shared, |most| shared.resources(query.clone(), context.clone(), most, &freshness)).await
 }
 
 pub(super) async fn lookup_subjects<M: Clone, A>(
@@ -246,11 +245,11 @@ pub(super) async fn lookup_subjects<M: Clone, A>(
     returns_exceptions: bool,
     lookup: Lookup<'_, M, A>,
 ) -> Result<LookupResult<FoundSubject, A>, ForwardError> {
-    let resource_type = query.resource.object_type.clone();
-    keys::require(keys::SUBJECTS, [&resource_type])?;
+    keys::require(keys::SUBJECTS, [&query.resource.object_type])?;
     lookup.front.limit_context(&context)?;
-    let found = shared.subjects(query, context, returns_exceptions, &lookup.freshness()).await;
-    lookup.finish(shared, &resource_type, found).await
+    let freshness = lookup.freshness();
+    let find = |most| shared.subjects(query.clone(), context.clone(), (returns_exceptions, most), &freshness);
+    lookup.answer(shared, find).await
 }
 
 impl<M: Clone, A> Lookup<'_, M, A> {
@@ -262,25 +261,22 @@ impl<M: Clone, A> Lookup<'_, M, A> {
         }
     }
 
-    /// Returns what the edge has found, or else forwards the lookup.
-    async fn finish<T>(
-        self,
-        shared: &Shared,
-        resource_type: &TypeName,
-        found: Result<ListResult<T>, NoAnswer>,
-    ) -> Result<LookupResult<T, A>, ForwardError> {
-        let (found, began_here) = match self.paging {
-            Paging::All | Paging::Cursor => (found, false),
-            Paging::Search(page) => (
-                found.and_then(|found| shared.pageable(found, resource_type, page)),
-                page.token.is_some() && !is_of_node(page),
-            ),
+    /// Returns what the edge finds, or else forwards the lookup. `find` gives up beyond the number of results that it is given.
+    async fn answer<T, F>(self, shared: &Shared, find: impl Fn(usize) -> F) -> Result<LookupResult<T, A>, ForwardError>
+    where
+        F: Future<Output = Result<ListResult<T>, NoAnswer>>,
+    {
+        let (most, began_here) = match self.paging {
+            Paging::All | Paging::Cursor => (MAX_LIST_ITEMS, false),
+            Paging::Search(page) if page.token.is_none() && shared.settings.forwards => (page.max_results(), false),
+            Paging::Search(page) => (MAX_LIST_ITEMS, page.token.is_some() && !is_of_node(page)),
         };
-        let why = match found {
-            Ok(found) => {
-                shared.metrics.answered.inc();
-                return Ok(LookupResult::Local(found));
-            }
+        let local = |found: ListResult<T>| {
+            shared.metrics.answered.inc();
+            LookupResult::Local(found)
+        };
+        let why = match find(most).await {
+            Ok(found) => return Ok(local(found)),
             Err(why) => why,
         };
         let required = self.front.required()?;
@@ -291,6 +287,11 @@ impl<M: Clone, A> Lookup<'_, M, A> {
             Front::Grpc { .. } => shared.cluster.relay_pace(),
             Front::Gateway(_) => (Pace::Edge, None),
         };
-        Ok(LookupResult::Forwarded(shared.forward(why, required, pace, self.message, self.send).await?, permit))
+        let has_several_pages = most < MAX_LIST_ITEMS && matches!(why, NoAnswer::Large);
+        let status = match shared.forward(why, required, pace, self.message, self.send).await {
+            Err(ForwardError::There(status)) if has_several_pages => status,
+            answer => return Ok(LookupResult::Forwarded(answer?, permit)),
+        };
+        find(MAX_LIST_ITEMS).await.map(local).map_err(|_| ForwardError::There(status))
     }
 }

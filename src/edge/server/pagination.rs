@@ -1,5 +1,5 @@
-//! Paginates the results of an edge's lookups. An edge keeps no earlier states, so it computes the whole list again for
-//! each page. The page token shows whether the list is still the one that the first page came from.
+//! Paginates a search that an edge cannot leave to a node. An edge keeps no earlier states, so it computes the whole list again
+//! for each page. The page token shows whether the list is still the one that the first page came from.
 
 use quorate_convert::Zookie;
 use quorate_core::model::ObjectId;
@@ -16,6 +16,8 @@ struct PageStart<'t> {
     skipped: usize,
     /// The digest of these results.
     digest: &'t str,
+    /// The digest of the whole list.
+    of_all: &'t str,
     /// The first state with the relationships and schemas that they come from.
     since: Zookie,
 }
@@ -23,13 +25,14 @@ struct PageStart<'t> {
 impl<'t> PageStart<'t> {
     fn read(token: &'t str) -> Option<Self> {
         let (skipped, rest) = token.split_once('.')?;
-        let (digest, since) = rest.split_once('.')?;
-        Some(Self { skipped: skipped.parse().ok()?, digest, since: Zookie::decode(since).ok()? })
+        let (digest, rest) = rest.split_once('.')?;
+        let (since, of_all) = rest.split_once('.').unwrap_or((rest, ""));
+        Some(Self { skipped: skipped.parse().ok()?, digest, of_all, since: Zookie::decode(since).ok()? })
     }
 }
 
-/// The results of a page, and the token of the next one. Refuses a further page if the relationships or the schemas have
-/// changed since the first one.
+/// The results of a page, and the token of the next one. Refuses a further page if a write or a new schema has changed
+/// the list since the page before.
 ///
 /// What has expired since then is on no further page. If a result of an earlier page has expired, the count of results no
 /// longer tells where the next page begins, so that page is refused, too.
@@ -46,6 +49,7 @@ pub(super) fn part<T>(
         }
         hash.finalize().to_hex()[..DIGITS].to_owned()
     };
+    let of_all = digest(&all);
     let skipped = match page.token.as_deref().map(PageStart::read) {
         None => 0,
         Some(None) => {
@@ -54,7 +58,8 @@ pub(super) fn part<T>(
         }
         Some(Some(start)) => {
             let before = all.get(..start.skipped);
-            if start.since != since || before.is_none_or(|before| digest(before) != start.digest) {
+            let is_changed = start.since != since && start.of_all != of_all;
+            if is_changed || before.is_none_or(|before| digest(before) != start.digest) {
                 const MESSAGE: &str =
                     "the relationships changed since the first page; repeat the request without a token";
                 return Err(DecisionError::unavailable(MESSAGE));
@@ -65,7 +70,7 @@ pub(super) fn part<T>(
     let page_items = page.max_results();
     let until = skipped.saturating_add(page_items);
     let next = all.get(..until).filter(|before| before.len() < all.len());
-    let next = next.map(|before| format!("{until}.{}.{}", digest(before), since.encode()));
+    let next = next.map(|before| format!("{until}.{}.{}.{of_all}", digest(before), since.encode()));
     Ok((all.into_iter().skip(skipped).take(page_items).collect(), next))
 }
 
@@ -107,10 +112,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn pages_go_on_until_something_in_the_scope_changes_or_expires() {
+    async fn pages_go_on_until_the_list_changes_or_a_result_expires() {
         let soon = crate::clock::wall_time().0 + 3_600_000;
         let node = Node::start().await;
         let questions = vec!["document#view".parse().expect("valid")];
+        // The edge tries to forward the search, but this node serves no lookups.
         let settings = Settings { compare_one_in: 0, ..Settings::new("test", questions, node.endpoints.clone()) };
         let edge = Edge::connect(settings).expect("it begins");
         let mut stream = node.stream().await;
@@ -135,7 +141,10 @@ mod tests {
         assert_eq!(pages, [["a"], ["b"], ["c"]]);
 
         let token = documents(&edge, None).await.expect("an answer").next;
-        stream.say([changes(20, &["+document:d#viewer@user:eve"])]).await;
+        stream.say([changes(19, &["+document:d#viewer@user:eve"])]).await;
+        reach(&edge, 19).await;
+        assert_eq!(documents(&edge, token.clone()).await.expect("the list is the same").ids.len(), 1);
+        stream.say([changes(20, &["+document:d#viewer@user:tom"])]).await;
         reach(&edge, 20).await;
         let refused = documents(&edge, token).await.expect_err("something changed");
         assert!(refused.cause == Cause::Unavailable && refused.message.contains("without a token"), "{refused:?}");

@@ -21,6 +21,7 @@ use super::{BATCHES_AHEAD, LookupService};
 use crate::Call;
 use crate::answer_bytes::StreamItem;
 use crate::backend::{ReadContext, SchemaChoice};
+use crate::cursor::Cursor;
 use crate::overload::{EvaluationPool, List, Work};
 use crate::schema_cache::ReadySchema;
 use crate::stream_sender::{StreamError, StreamReceiver, StreamSender};
@@ -40,17 +41,6 @@ struct InlineLookup<T, L, N> {
 }
 
 impl LookupService {
-    /// What follows a page: keeps the walk for the page after a cursor. Most clients want only the first page of a list, so that
-    /// keeps none.
-    pub(super) fn page_end<L: Walk>(&self, is_first: bool) -> impl Fn(String, L) + Clone + Send + use<L> {
-        let kept = (!is_first).then(|| (self.backend.pool.walks.clone(), Client::current()));
-        move |cursor, lookup| {
-            if let Some((walks, client)) = &kept {
-                walks.pause(client, cursor, lookup);
-            }
-        }
-    }
-
     /// Streams the results of a lookup, which continues after `cursor` if there is one. A `limit` of 0 is none. `begin`
     /// can be called twice.
     pub(super) async fn stream_lookup<T, L, B, N>(
@@ -74,7 +64,8 @@ impl LookupService {
     {
         let advice = "continue after the last cursor";
         let (sender, batches) = StreamSender::new(BATCHES_AHEAD, self.backend.stream_limits(call, advice));
-        let previous: Option<L> = cursor.and_then(|cursor| self.backend.pool.walks.resume(cursor));
+        let previous: Option<L> =
+            cursor.map(Cursor::decode).transpose()?.and_then(|cursor| self.backend.pool.walks.resume(&cursor));
         let begun =
             previous.is_none().then(|| self.begin_inline(call, &read_context, version, &begin, next.clone())).flatten();
         let (mut progress, found, lookup, next) = match begun {

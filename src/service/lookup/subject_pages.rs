@@ -2,22 +2,24 @@
 
 use futures::future::BoxFuture;
 use quorate_consistency::{AnswerTypes, Zookie};
-use quorate_core::engine::{BatchContext, FoundSubject, LookupBudget, SubjectLookup, SubjectQuery};
-use quorate_core::model::{Error, ObjectRef, RelationName, RolloutBy, SubjectRef, SuspendedSubjects, TupleKey, limits};
+use quorate_core::engine::{BatchContext, FoundSubject, LookupBudget, SubjectLookup, SubjectQuery, WalkOrder};
+use quorate_core::model::{Error, ObjectRef, RelationName, RolloutBy, SubjectRef, SuspendedSubjects, TupleKey};
 use quorate_core::mutant::Mutant;
 use quorate_storage::store::TupleReader;
 
+use super::page::{Page, PageSize};
 use super::{LookupService, LookupSubjects, SubjectStream};
-use crate::Call;
-use crate::cursor::{Cursor, Digest, LookupCursors, StreamPosition};
+use crate::backend::ReadPath;
+use crate::cursor::{Cursor, Digest, LookupCursors, StreamPosition, WalkParameters};
 use crate::request_digest::PagedRead;
 use crate::schema_cache::ReadySchema;
-use crate::tuples::validation;
+use crate::{Call, Consistency};
 
 /// The cursors of the results of one lookup of subjects.
 #[derive(Debug, Clone)]
 pub struct SubjectCursors {
     by_position: LookupCursors,
+    walk: WalkParameters,
     zookie: Zookie,
     digest: Digest,
     query: SubjectQuery,
@@ -26,14 +28,18 @@ pub struct SubjectCursors {
 impl SubjectCursors {
     /// The cursor for what follows `found`.
     pub fn after(&self, found: &FoundSubject) -> String {
-        if let Some(position) = found.position {
-            return self.by_position.after(position);
+        found.position.map_or_else(|| self.decoded(found).encode(), |position| self.by_position.after(position))
+    }
+
+    fn decoded(&self, found: &FoundSubject) -> Cursor {
+        if let Some(count) = found.position {
+            return Cursor::after(self.zookie, self.digest, StreamPosition::Candidates { walk: self.walk, count });
         }
         let SubjectQuery { resource, permission, subject_type, subject_relation } = self.query.clone();
         let object = ObjectRef { object_type: subject_type, object_id: found.id.clone() };
         let last =
             TupleKey { resource, relation: permission, subject: SubjectRef { object, relation: subject_relation } };
-        Cursor::after(self.zookie, self.digest, StreamPosition::Tuple(last)).encode()
+        Cursor::after(self.zookie, self.digest, StreamPosition::Tuple(last))
     }
 }
 
@@ -64,12 +70,29 @@ impl LookupService {
         limit: usize,
         cursor: Option<String>,
     ) -> BoxFuture<'_, Result<SubjectStream, Error>> {
+        self.search_subjects(call, request, (limit, cursor), None)
+    }
+
+    /// The same, with `search_page` as in [`Self::search_resources`]. Each page of such a search must meet the floors.
+    pub fn search_subjects(
+        &self,
+        call: Call,
+        request: LookupSubjects,
+        (limit, cursor): (usize, Option<String>),
+        search_page: Option<usize>,
+    ) -> BoxFuture<'_, Result<SubjectStream, Error>> {
         Box::pin(async move {
-            validation::check_limit(limit, limits::LOOKUP_LIMIT)?;
+            let size = PageSize::new(limit, search_page)?;
+            let is_resumable_search = size.of_search.is_some() && self.has_resumable_lists()?;
             let digest = request.digest(call, limit);
             let scope = AnswerTypes::Type(&request.query.resource.object_type);
             let (read_context, resume_position) =
                 self.backend.resume_stream(call, &request.consistency, cursor.as_deref(), digest, scope).await?;
+            if size.of_search.is_some() && cursor.is_some() {
+                let same_state = Consistency::AtExactSnapshot(read_context.zookie.encode());
+                let scope = AnswerTypes::Type(&request.query.resource.object_type);
+                Box::pin(self.backend.context_with_floors(call, &same_state, scope, ReadPath::Local)).await?;
+            }
             let read_context = self.backend.with_later_suspensions(call, read_context).await?;
             let read_context = self.backend.with_contextual(call, read_context, &request.contextual).await?;
             let zookie = read_context.zookie;
@@ -87,9 +110,10 @@ impl LookupService {
                 Some(StreamPosition::Tuple(last)) => (Some(last.subject.object.object_id), None),
                 Some(other) => (None, Some(other.candidates()?)),
             };
-            let walked_at = walked.map_or(check_context.now.earliest, |(walked_at, _)| walked_at);
-            let by_position = LookupCursors::new(zookie, digest, walked_at);
-            let cursors = SubjectCursors { by_position, zookie, digest, query: query.clone() };
+            let walked_at = walked.map_or(check_context.now.earliest, |(walk, _)| walk.walked_at);
+            let walk = WalkParameters { walked_at, order: WalkOrder::BreadthFirst };
+            let by_position = LookupCursors::new(zookie, digest, walk);
+            let cursors = SubjectCursors { by_position, walk, zookie, digest, query: query.clone() };
             let mut divided = None;
             if let Some(division) = read_context.division(RolloutBy::Subject) {
                 let (asked, walked_at) =
@@ -102,33 +126,29 @@ impl LookupService {
                     .collecting_exceptions(wildcards);
                 Ok(match (&last_id, walked) {
                     (Some(id), _) => lookup.after_id(id.clone()),
-                    (None, Some((walked_at, position))) => lookup.after_position(&ready.plan, walked_at, position),
+                    (None, Some((_, position))) => lookup.after_position(&ready.plan, walked_at, position),
                     (None, None) => lookup,
                 })
             };
-            let mut left = if limit == 0 { usize::MAX } else { limit };
-            let (page_end, of_page) = (self.page_end(cursor.is_none()), cursors.clone());
+            let (mut page, of_page) = (Page::new(size, cursor.is_none(), &self.backend.pool.walks), cursors.clone());
             let next = move |mut lookup: SubjectLookup,
                              ready: &ReadySchema,
                              tuples: &dyn TupleReader,
                              batch_context: &BatchContext| {
-                let Some(mut batch) = lookup.next_batch_up_to(&ready.plan, tuples, batch_context, left)? else {
+                let Some(mut batch) = lookup.next_batch_up_to(&ready.plan, tuples, batch_context, page.left)? else {
                     return Ok(None);
                 };
                 batch.retain(|found| wildcards || !found.id.is_wildcard());
                 if let Some(divided) = &divided {
                     batch = divided.apply(tuples, batch_context, batch, wildcards)?;
                 }
-                left -= batch.len();
-                if let Some(last) = batch.last().filter(|_| left == 0 && !lookup.is_over()) {
-                    page_end(of_page.after(last), lookup);
-                    return Ok(Some((batch, None)));
-                }
-                Ok(Some((batch, (!lookup.is_over()).then_some(lookup))))
+                let lookup = page.add(&batch, lookup, |last: &FoundSubject| of_page.decoded(last));
+                Ok(Some((batch, lookup)))
             };
-            let batches =
-                self.stream_lookup(call, read_context, version, (cursor.as_deref(), limit), begin, next).await?;
-            Ok(SubjectStream { zookie, raised, batches, cursors })
+            let batches = self
+                .stream_lookup(call, read_context, version, (cursor.as_deref(), size.results()), begin, next)
+                .await?;
+            Ok(SubjectStream { zookie, raised, batches, cursors, is_resumable_search })
         })
     }
 }
@@ -136,13 +156,13 @@ impl LookupService {
 #[cfg(test)]
 mod tests {
     use quorate_core::caveat::CaveatContext;
-    use quorate_core::model::{ErrorCode, UpdateKind};
+    use quorate_core::model::{ErrorCode, UpdateKind, limits};
     use rand::rngs::StdRng;
     use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
     use crate::testing::{TestNode, call, key, update};
-    use crate::{Consistency, Services, WriteTuples};
+    use crate::{Services, WriteTuples};
 
     const SCHEMA: &str = "
         definition user {}

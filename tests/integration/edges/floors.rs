@@ -70,6 +70,23 @@ async fn searches_have_all_their_pages_under_every_floor() {
     let viewers = [("a", "ann"), ("a", "bob"), ("a", "tom"), ("b", "tom"), ("c", "tom")];
     client.write(viewers.map(|(document, user)| touch(&viewer(document, user)))).await.expect("valid");
     let node = Searches { address: cluster.nodes[0].gateway_address(), key: KEY };
+
+    // Without a floor, later pages have the state of the first, whatever is written meanwhile.
+    let process = Edge::start(&cluster).await;
+    let edge = Searches { address: process.address.clone(), key: "asks" };
+    for place in [&node, &edge] {
+        let [subjects, resources] = ["subject", "resource"].map(|searched| next_token(&place.page(searched, "").1));
+        enforce(&client, touch(&viewer("a0", "tom"))).await;
+        enforce(&client, touch(&viewer("a", "amy"))).await;
+        assert_eq!(
+            [place.rest("subject", &subjects), place.rest("resource", &resources)],
+            [["bob", "tom"], ["b", "c"]]
+        );
+        enforce(&client, delete(&viewer("a0", "tom"))).await;
+        enforce(&client, delete(&viewer("a", "amy"))).await;
+    }
+    process.stop().await;
+
     for floor in ["1h", "1ms", "fully-consistent"] {
         set_floor(&cluster, floor).await;
         let process = Edge::start(&cluster).await;

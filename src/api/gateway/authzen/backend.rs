@@ -8,7 +8,7 @@ use quorate_core::model::{Language, RelationName, TypeName};
 use quorate_gate::authzen::CONSISTENCY;
 use quorate_gate::{
     Answer, Answers, Cause, Decide, DecisionError, FoundObjects, Freshness, Page, PagedLookup, QueryContext,
-    bulk_check_request, check_request,
+    SearchPage, bulk_check_request, check_request,
 };
 use quorate_runtime::sharing::Client;
 use quorate_service::{CheckItem, ResourceQuery, SubjectQuery};
@@ -181,8 +181,8 @@ impl Decide for GrpcBackend {
     ) -> Result<FoundObjects, DecisionError> {
         self.search_by_latest()?;
         let consistency = self.consistency(&asking.freshness);
-        let call = move |message: wire::LookupResourcesRequest| {
-            let request = self.admit(RESOURCES, message);
+        let call = move |message: wire::LookupResourcesRequest, page: SearchPage| {
+            let request = self.admit(RESOURCES, message).map(|request| page.add_to(request));
             let mut client = self.permissions();
             async move { client.lookup_resources(request?).await }
         };
@@ -199,8 +199,8 @@ impl Decide for GrpcBackend {
     ) -> Result<FoundObjects, DecisionError> {
         self.search_by_latest()?;
         let consistency = self.consistency(&asking.freshness);
-        let call = move |message: wire::LookupSubjectsRequest| {
-            let request = self.admit(SUBJECTS, message);
+        let call = move |message: wire::LookupSubjectsRequest, page: SearchPage| {
+            let request = self.admit(SUBJECTS, message).map(|request| page.add_to(request));
             let mut client = self.permissions();
             async move { client.lookup_subjects(request?).await }
         };

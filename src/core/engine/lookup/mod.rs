@@ -26,6 +26,7 @@ mod tests;
 
 pub use budget::{BatchContext, LookupBudget};
 pub(super) use exceptions::ExceptionSearch;
+pub use resource_walk::WalkOrder;
 pub use resources::{FoundResource, ResourceLookup, ResourceQuery};
 pub use rollout::RolloutCheck;
 pub use subjects::{ExcludedSubject, FoundSubject, SubjectLookup, SubjectQuery};

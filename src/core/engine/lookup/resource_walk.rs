@@ -1,8 +1,9 @@
 //! Finds the candidates for a lookup of resources: walks the relationships from a subject to the objects on which it
 //! may have the requested *member* (relation or permission).
 //!
-//! The walk is breadth first and deterministic: with the same snapshot and `walked_at` (the time by which expirations
-//! are judged), every node of the cluster finds the same candidates in the same order. Cursors depend on that.
+//! The walk is deterministic: with the same snapshot, [`WalkOrder`] and `walked_at` (the time by which expirations are
+//! judged), every node of the cluster finds the same candidates in the same order. Cursors depend on that. So the order must not
+//! depend on where the pieces of a scan end, which differs between the graph and the store.
 //!
 //! Where neither a relation nor an index leads to the objects for which a *call* (an operand that attributes decide)
 //! holds, the candidates are all objects of the type that are the resource of a relationship. No other object of the
@@ -21,6 +22,18 @@ use crate::engine::check::SubjectChecks;
 use crate::engine::plan::{CallPlan, Lead, Leaders, MemberId, Plan, ReverseEdgeKind, ReversePlan, SubjectKind};
 use crate::model::{ObjectId, ObjectRef, SubjectRef, TimestampMs};
 use crate::store::TupleReader;
+
+/// The rows that a scan reads first. A short page needs no more.
+const FIRST_ROWS: usize = 30;
+
+/// The order in which a lookup of resources finds its results.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WalkOrder {
+    /// Reads all tuples of one step before it takes the next step, so the first result can cost as much as the whole list.
+    BreadthFirst,
+    /// Follows each tuple to its end before the next one, and tuples of the wanted type before others.
+    DepthFirst,
+}
 
 /// An object on which the subject may have the wanted member.
 #[derive(Debug)]
@@ -44,6 +57,37 @@ struct PendingScan {
     scan: Scan,
     to: MemberId,
     certain: CertainUntil,
+    /// The nodes that the last piece leads to, as far as the walk has not met them yet.
+    unmet: VecDeque<Node>,
+    /// Whether that piece was the last.
+    is_read: bool,
+}
+
+impl PendingScan {
+    fn new(scan: Scan, to: MemberId, certain: CertainUntil) -> Self {
+        Self { scan: scan.for_at_most(FIRST_ROWS), to, certain, unmet: VecDeque::new(), is_read: false }
+    }
+
+    fn read_piece(
+        &mut self,
+        (plan, view): (&Plan, &dyn TupleReader),
+        walked_at: TimestampMs,
+        spent: &mut LookupMeter,
+    ) -> Result<(), LookupError> {
+        let relation = self.scan.relation();
+        let more = self.scan.piece(view, spent, &mut |row| {
+            if !plan.is_there(relation, &row.tuple) {
+                return Ok(());
+            }
+            let Some(certain) = self.certain.beyond(&row.tuple.qualifiers, walked_at) else { return Ok(()) };
+            // An inactive schema version may not accept every stored tuple, so a check must decide.
+            let certain = if plan.is_beside() { CertainUntil::NEVER } else { certain };
+            self.unmet.push_back(Node { member: self.to, object: row.tuple.key.resource.object_id.clone(), certain });
+            Ok(())
+        })?;
+        self.is_read = !more;
+        Ok(())
+    }
 }
 
 /// The scan of all objects of the wanted type.
@@ -61,9 +105,15 @@ pub(super) struct ResourceWalk {
     /// Tuples that had expired by this time are not followed. It stays the same from page to page, so that every page
     /// walks the same way.
     walked_at: TimestampMs,
+    order: WalkOrder,
     seen: HashSet<(MemberId, ObjectId)>,
     nodes: VecDeque<Node>,
+    /// The first one is read next.
     pending_scans: VecDeque<PendingScan>,
+    /// The scans that the current step has begun. Empty between steps.
+    new_scans: Vec<PendingScan>,
+    /// The number of unmet nodes in all pending scans.
+    unmet_nodes: usize,
     candidates: VecDeque<Candidate>,
     /// Whether the scans from calls are still to begin. That takes the view.
     has_calls_left: bool,
@@ -80,15 +130,18 @@ impl ResourceWalk {
         wanted: MemberId,
         subject: &SubjectRef,
         kind: SubjectKind,
-        walked_at: TimestampMs,
+        (walked_at, order): (TimestampMs, WalkOrder),
     ) -> Self {
         let mut walk = Self {
             backward: Arc::new(ReversePlan::towards(plan, wanted)),
             wanted,
             walked_at,
+            order,
             seen: HashSet::new(),
             nodes: VecDeque::new(),
             pending_scans: VecDeque::new(),
+            new_scans: Vec::new(),
+            unmet_nodes: 0,
             candidates: VecDeque::new(),
             has_calls_left: false,
             scans_type: false,
@@ -120,18 +173,25 @@ impl ResourceWalk {
         for (to, itself, wildcard) in self.backward.begins(plan, kind) {
             // The tuples that name a userset are found from the userset itself.
             if itself && subject.relation.is_none() {
-                self.pending_scans.push_back(PendingScan {
-                    scan: Scan::naming(plan, to, subject),
-                    to,
-                    certain: CertainUntil::ALWAYS,
-                });
+                self.new_scans.push(PendingScan::new(Scan::naming(plan, to, subject), to, CertainUntil::ALWAYS));
             }
             if wildcard {
-                self.pending_scans.push_back(PendingScan {
-                    scan: Scan::naming(plan, to, &everyone),
-                    to,
-                    certain: CertainUntil::ALWAYS,
-                });
+                self.new_scans.push(PendingScan::new(Scan::naming(plan, to, &everyone), to, CertainUntil::ALWAYS));
+            }
+        }
+        self.queue_new_scans(plan);
+    }
+
+    fn queue_new_scans(&mut self, plan: &Plan) {
+        match self.order {
+            _ if self.new_scans.is_empty() => {}
+            WalkOrder::BreadthFirst => self.pending_scans.extend(self.new_scans.drain(..)),
+            WalkOrder::DepthFirst => {
+                let wanted_type = plan.member(self.wanted).type_id;
+                self.new_scans.sort_by_key(|scan| plan.member(scan.to).type_id != wanted_type);
+                while let Some(scan) = self.new_scans.pop() {
+                    self.pending_scans.push_front(scan);
+                }
             }
         }
     }
@@ -182,7 +242,7 @@ impl ResourceWalk {
     ) -> Result<bool, LookupError> {
         for (to, call) in self.backward.calls() {
             let Some(scans) = attribute_scans::of_objects(plan, *to, call, checks, spent)? else { return Ok(false) };
-            let pending = |scan| PendingScan { scan, to: *to, certain: CertainUntil::NEVER };
+            let pending = |scan| PendingScan::new(scan, *to, CertainUntil::NEVER);
             self.pending_scans.extend(scans.into_iter().map(pending));
         }
         Ok(true)
@@ -206,13 +266,18 @@ impl ResourceWalk {
         self.walked_at
     }
 
+    pub(super) fn order(&self) -> WalkOrder {
+        self.order
+    }
+
     pub(super) fn seen_objects(&self) -> usize {
-        self.seen.len()
+        self.seen.len() + self.unmet_nodes
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
         let seen = table_bytes::<(MemberId, ObjectId)>(self.seen.capacity(), self.seen.iter().map(|(_, id)| id));
-        seen + queue_bytes(&self.nodes) + queue_bytes(&self.pending_scans) + queue_bytes(&self.candidates)
+        let queues = queue_bytes(&self.nodes) + queue_bytes(&self.pending_scans) + queue_bytes(&self.candidates);
+        seen + queues + self.unmet_nodes * size_of::<Node>()
     }
 
     pub(super) fn is_over(&self) -> bool {
@@ -220,39 +285,37 @@ impl ResourceWalk {
         !has_scans && self.candidates.is_empty() && self.nodes.is_empty()
     }
 
-    /// Takes a step: reads a piece of one scan, or begins the scans from one member. False if nothing is left.
+    /// Takes a step: follows the next tuple of a scan, or begins the scans from one member. False if nothing is left.
     pub(super) fn step(
         &mut self,
         plan: &Plan,
         view: &dyn TupleReader,
         spent: &mut LookupMeter,
     ) -> Result<bool, LookupError> {
-        if let Some(mut way) = self.pending_scans.pop_front() {
-            let walked_at = self.walked_at;
-            let relation = way.scan.relation();
-            let more = way.scan.piece(view, spent, &mut |row| {
-                if !plan.is_there(relation, &row.tuple) {
-                    return Ok(());
-                }
-                let Some(certain) = way.certain.beyond(&row.tuple.qualifiers, walked_at) else { return Ok(()) };
-                // An inactive schema version may not accept every stored tuple, so a check must decide.
-                let certain = if plan.is_beside() { CertainUntil::NEVER } else { certain };
-                self.meet(Node { member: way.to, object: row.tuple.key.resource.object_id.clone(), certain });
-                Ok(())
-            })?;
-            if more {
-                self.pending_scans.push_front(way);
+        let is_depth_first = self.order == WalkOrder::DepthFirst;
+        if self.nodes.is_empty() || !(is_depth_first || self.pending_scans.is_empty()) {
+            let Some(way) = self.pending_scans.front_mut() else { return self.scan_type(view, spent) };
+            if way.unmet.is_empty() {
+                way.read_piece((plan, view), self.walked_at, spent)?;
+                self.unmet_nodes += way.unmet.len();
             }
-            spent.seen(self.seen.len())?;
-            return Ok(true);
-        }
-        match self.nodes.pop_front() {
-            None => self.scan_type(view, spent),
-            Some(node) => {
-                self.follow_edges(plan, &node);
-                Ok(true)
+            let node = way.unmet.pop_front();
+            if way.is_read && way.unmet.is_empty() {
+                self.pending_scans.pop_front();
             }
+            if let Some(node) = node {
+                self.unmet_nodes -= 1;
+                self.meet(node);
+            }
+        } else if let Some(node) = self.nodes.pop_front() {
+            self.follow_edges(plan, &node);
         }
+        while is_depth_first && let Some(node) = self.nodes.pop_front() {
+            self.follow_edges(plan, &node);
+        }
+        self.queue_new_scans(plan);
+        spent.seen(self.seen.len())?;
+        Ok(true)
     }
 
     /// Reads a piece of the scan of the type. False if there is none.
@@ -301,11 +364,7 @@ impl ResourceWalk {
                 ReverseEdgeKind::Arrow { tupleset, relation } => (*tupleset, relation.clone()),
             };
             let subject = SubjectRef { object: object_of(plan, node.member, &node.object), relation };
-            self.pending_scans.push_back(PendingScan {
-                scan: Scan::naming(plan, scanned, &subject),
-                to: lead.to,
-                certain,
-            });
+            self.new_scans.push(PendingScan::new(Scan::naming(plan, scanned, &subject), lead.to, certain));
         }
     }
 }

@@ -6,7 +6,8 @@
 
 use super::budget::LookupMeter;
 use super::circuit::{Batch, LookupCircuit, ResourceOutcome, Source};
-use super::resource_walk::{Candidate, ResourceWalk};
+use super::resource_walk::{Candidate, ResourceWalk, WalkOrder};
+use super::scan::CertainUntil;
 use super::{BatchContext, LookupBudget, LookupError};
 use crate::engine::check::{SubjectChecks, member, subject_kind};
 use crate::engine::plan::{MemberId, Plan, SubjectKind};
@@ -64,7 +65,7 @@ impl ResourceLookup {
         let wanted = member(plan, &resource_type, &permission)?;
         let kind = kind_of(plan, &subject)?;
         let is_suspended = suspension::since(&check_context.suspended, &subject)?.is_some();
-        let walk = ResourceWalk::new(plan, wanted, &subject, kind, walked_at);
+        let walk = ResourceWalk::new(plan, wanted, &subject, kind, (walked_at, WalkOrder::DepthFirst));
         Ok(Self {
             wanted,
             subject,
@@ -80,11 +81,25 @@ impl ResourceLookup {
         })
     }
 
-    /// Takes over the walk of the lookup that returned the previous page, instead of repeating it.
+    /// Chooses the order, which is depth first by default. Positions count in that order. To be called before the first batch.
+    pub fn in_order(mut self, plan: &Plan, order: WalkOrder) -> Self {
+        if order != self.walk.order() {
+            self.walk = ResourceWalk::new(plan, self.wanted, &self.subject, self.kind, (self.walk.walked_at(), order));
+        }
+        self
+    }
+
+    /// Takes back the last result of the last batch, which its limit has ended. The next batch decides about it again.
+    pub fn put_back(&mut self, last: &FoundResource) {
+        self.position = last.position - 1;
+        self.walk.put_back(Candidate { object: last.id.clone(), certain: CertainUntil::NEVER });
+    }
+
+    /// Takes over the walk of a lookup that returned an earlier page, instead of repeating it.
     pub fn continuing(self, previous: Self) -> Self {
         let now = self.check_context.now.at_least(previous.check_context.now);
         let check_context = CheckContext { now, ..self.check_context };
-        Self { check_context, is_suspended: self.is_suspended, spent: self.spent, ..previous }
+        Self { check_context, is_suspended: self.is_suspended, spent: self.spent, skip: self.skip, ..previous }
     }
 
     /// The next results, at most `limit`; an empty list may be followed by more. `None` at the end. After an error there
@@ -151,7 +166,8 @@ impl ResourceLookup {
     /// Frees what the lookup remembers. The results stay the same: as for a new page, the next batches repeat the walk, but
     /// none of the checks.
     pub fn forget(&mut self, plan: &Plan) {
-        self.walk = ResourceWalk::new(plan, self.wanted, &self.subject, self.kind, self.walk.walked_at());
+        let way = (self.walk.walked_at(), self.walk.order());
+        self.walk = ResourceWalk::new(plan, self.wanted, &self.subject, self.kind, way);
         self.skip = self.skip.max(std::mem::take(&mut self.position));
         self.circuit = LookupCircuit::new(self.spent.bounds());
         self.spent = LookupMeter::new(*self.spent.bounds());

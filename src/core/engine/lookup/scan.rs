@@ -13,6 +13,8 @@ use crate::model::{
 use crate::store::{TupleReader, TupleRow};
 
 const ROWS_PER_READ: u64 = 1_000;
+/// After a smaller piece, the next one has this many times as many rows.
+const PIECE_GROWTH: u64 = 4;
 
 #[derive(Debug)]
 pub(super) struct Scan {
@@ -63,7 +65,7 @@ impl Scan {
         Self { relation, filter, after: None, rows_per_read: ROWS_PER_READ }
     }
 
-    /// The same scan in smaller pieces, for a reader that gives up after `most` rows.
+    /// The same scan with a smaller first piece, for a reader that may need no more than `most` rows.
     pub(super) fn for_at_most(self, most: usize) -> Self {
         Self { rows_per_read: (most as u64).saturating_add(2).min(ROWS_PER_READ), ..self }
     }
@@ -84,7 +86,8 @@ impl Scan {
         spent: &mut LookupMeter,
         visit: &mut dyn FnMut(&TupleRow) -> Result<(), LookupError>,
     ) -> Result<bool, LookupError> {
-        let limit = if spent.is_brief() { BRIEF_READS } else { self.rows_per_read };
+        let limit = if spent.is_brief() { self.rows_per_read.min(BRIEF_READS) } else { self.rows_per_read };
+        self.rows_per_read = (self.rows_per_read * PIECE_GROWTH).min(ROWS_PER_READ);
         let mut rows = 0_u64;
         let mut failed = Ok(());
         let last = view.scan_lent(&self.filter, self.after.as_ref(), limit as usize, &mut |row| {

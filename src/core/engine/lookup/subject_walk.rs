@@ -166,6 +166,12 @@ impl SubjectWalk {
         self.candidates.pop_front()
     }
 
+    /// Makes `object` the next candidate, which a check must decide.
+    pub(super) fn put_back(&mut self, object: ObjectId) {
+        let status = Status { given: true, certain: CertainUntil::NEVER, rest: None };
+        self.candidates.push_front(Candidate { object, status });
+    }
+
     pub(super) fn seen_objects(&self) -> usize {
         self.seen.len()
     }

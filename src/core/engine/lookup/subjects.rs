@@ -174,11 +174,31 @@ impl SubjectLookup {
         Self { after: Some(id), stage, ..self }
     }
 
-    /// Takes over the walk of the lookup that returned the previous page, instead of repeating it.
+    /// Takes back the last result of the last batch, which its limit has ended, for a lookup that [continues](Self::continuing) this
+    /// one. That lookup decides about the subject again. A wildcard ends the lookup in any case.
+    pub fn put_back(&mut self, last: &FoundSubject) {
+        match &mut self.stage {
+            Stage::ByName => {
+                self.met.remove(&last.id);
+                self.walk.put_back(last.id.clone());
+            }
+            Stage::Deciding { left, excluded, .. } => {
+                self.met.entry(last.id.clone()).or_default().is_decided = false;
+                excluded.pop_if(|excluded| excluded.id == last.id);
+                left.push(last.id.clone());
+            }
+            Stage::New | Stage::Gathering(_) | Stage::Done => {}
+        }
+    }
+
+    /// Takes over the walk of a lookup that returned an earlier page, instead of repeating it.
     pub fn continuing(self, previous: Self) -> Self {
+        if matches!(self.stage, Stage::Done) {
+            return self;
+        }
         let now = self.check_context.now.at_least(previous.check_context.now);
         let check_context = CheckContext { now, ..self.check_context };
-        Self { check_context, after: self.after, spent: self.spent, ..previous }
+        Self { check_context, skip: self.skip, after: self.after, last: None, spent: self.spent, ..previous }
     }
 
     /// The next results; an empty list may be followed by more. `None` at the end. After an error there is no more.
@@ -401,7 +421,10 @@ impl SubjectLookup {
     ) -> Result<Option<Vec<FoundSubject>>, LookupError> {
         let mut found = Vec::new();
         while !self.spent.batch_is_spent(self.seen_objects()) && found.len() < self.limit {
-            if everyone == Decision::Denied && left.last().is_none_or(|id| self.was_returned(id)) {
+            if everyone == Decision::Denied || !self.collects_exceptions {
+                while left.pop_if(|id| self.was_returned(id)).is_some() {}
+            }
+            if everyone == Decision::Denied && left.is_empty() {
                 return Ok(Some(found));
             }
             let Some(id) = left.pop() else {

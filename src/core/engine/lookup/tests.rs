@@ -5,6 +5,7 @@ mod circuit;
 mod company;
 mod growth_property;
 mod mutants;
+mod pages;
 mod progress_property;
 mod scale;
 

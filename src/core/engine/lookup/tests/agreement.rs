@@ -122,6 +122,15 @@ impl World<'_> {
         if by_circuit.as_ref().ok() != Some(&whole) {
             return Err(format!("{text}: {whole:?} by checks, {by_circuit:?} by a circuit"));
         }
+        let by_id = |found: &[FoundResource]| {
+            let mut found: Vec<_> = found.iter().map(|found| (found.id.clone(), found.decision.clone())).collect();
+            found.sort_by(|a, b| a.0.cmp(&b.0));
+            found
+        };
+        let other = self.resources(&query, 0, usize::MAX, Method { order: WalkOrder::BreadthFirst, ..BY_CHECKS });
+        if other.as_ref().ok().map(|(found, _)| by_id(found)) != Some(by_id(&whole)) {
+            return Err(format!("{text}: {whole:?} depth first, {other:?} breadth first"));
+        }
         let found: Decisions = whole.iter().map(|found| (found.id.clone(), found.decision.clone())).collect();
         if is_of_known_objects {
             expected.retain(|id, _| found.contains_key(id) || self.is_known(resource_type, id));
@@ -183,7 +192,8 @@ impl World<'_> {
         let now = self.check_context.now.earliest;
         let bounds = method.bounds();
         let mut lookup =
-            ResourceLookup::new(self.plan, query.clone(), self.check_context.clone(), now, position, bounds)?;
+            ResourceLookup::new(self.plan, query.clone(), self.check_context.clone(), now, position, bounds)?
+                .in_order(self.plan, method.order);
         let (mut all, mut forgets) = (Vec::new(), forgets_once(&query.subject.object, &query.permission));
         loop {
             let batch_context = method.batch(lookup.seen_objects());
@@ -306,11 +316,12 @@ struct Method {
     circuit_credit: i64,
     /// The reads and the objects that end a batch.
     batch_size: u64,
+    order: WalkOrder,
 }
 
-const BY_CHECKS: Method = Method { circuit_credit: i64::MIN, batch_size: 3 };
+const BY_CHECKS: Method = Method { circuit_credit: i64::MIN, batch_size: 3, order: WalkOrder::DepthFirst };
 /// Most circuits of these few objects are read within one batch.
-const BY_CIRCUIT: Method = Method { circuit_credit: i64::MAX, batch_size: 200 };
+const BY_CIRCUIT: Method = Method { circuit_credit: i64::MAX, batch_size: 200, order: WalkOrder::DepthFirst };
 
 impl Method {
     fn bounds(self) -> LookupBudget {
