@@ -4,6 +4,8 @@
 //! Invariant: each term is converted once. The evaluations of a batch share the terms of the request, so the work for an evaluation
 //! does not depend on their size.
 
+use std::sync::LazyLock;
+
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::CheckItem;
 use quorate_core::model::{Language, NameError, ObjectRef, RelationName, SubjectRef, TypeName, limits};
@@ -19,6 +21,10 @@ use crate::id_encoding::IdEncoding;
 const ENTITIES: [&str; 3] = ["subject", "resource", "action"];
 const CONTEXT: &str = "context";
 
+/// The values of each of the [`ENTITIES`] if it has no properties, which is the usual case.
+static WITHOUT_PROPERTIES: LazyLock<[(&str, Result<Values, DecisionError>); 3]> =
+    LazyLock::new(|| ENTITIES.map(|name| (name, converted(Map::from_iter([(name.to_owned(), Map::new().into())])))));
+
 /// Why the fields of an evaluation do not make a check.
 #[derive(Debug)]
 pub(super) enum EvaluationError {
@@ -29,7 +35,7 @@ pub(super) enum EvaluationError {
 }
 
 /// Values for conditions, and their size in a message.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Values {
     pub(super) context: CaveatContext,
     pub(super) bytes: usize,
@@ -148,6 +154,11 @@ pub(super) fn check_context(
 }
 
 fn property_values(language: Language, of: &str, properties: Fields<'_>) -> Result<Values, DecisionError> {
+    if properties.members().next().is_none()
+        && let Some((_, shared)) = WITHOUT_PROPERTIES.iter().find(|(name, _)| *name == of)
+    {
+        return shared.clone();
+    }
     let mut values = Map::new();
     if language == Language::Openfga {
         values.extend(properties.members().map(|(name, value)| (format!("{of}_{name}"), value.clone())));
