@@ -89,15 +89,20 @@ impl InfluenceGraph {
             ..TupleFilter::default()
         };
         let mut found = Vec::new();
-        for tuples in states {
+        // The latest state is scanned first. Otherwise the store would remember an empty range of the state before the write, and
+        // each part of the undo would decode the whole write to learn whether that range is still empty.
+        for tuples in states.iter().rev() {
+            let mut in_state = Vec::new();
             let rest = tuples.scan_some(&filter, None, MAX_ROWS_PER_STEP, &mut |row| {
-                found.push(row.tuple.key.resource.object_id);
+                in_state.push(row.tuple.key.resource.object_id);
                 ControlFlow::Continue(())
             })?;
             if rest.is_some() {
                 rows_read.set(rows_read.get() + MAX_ROWS_PER_STEP);
                 return Ok(None);
             }
+            in_state.append(&mut found);
+            found = in_state;
         }
         rows_read.set(rows_read.get() + found.len() + 1);
         Ok(Some(found))
