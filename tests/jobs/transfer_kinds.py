@@ -167,7 +167,7 @@ def deleted_user_during_import(transfer: Transfer) -> None:
         assert client.stdin
         print("doc:a#banned@user:a", *bans, sep="\n", file=client.stdin, flush=True)
         wait_for("the import has staged the ban", lambda: side.figures(0)["quorate_entries_applied_total"] >= applied + 3, PATIENCE)
-        store.command("relationship", "delete-object", "user:a")
+        store.command("relationship", "delete-object", "user:a", "--yes")
         client.communicate("doc:a#reader@user:a\nteam:a#member@user:a\ndoc:a#reader@user:b", PATIENCE)
         assert client.returncode == 0
     assert store.stored() == frozenset([*bans, "doc:a#reader@user:b"])
