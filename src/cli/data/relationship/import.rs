@@ -363,6 +363,7 @@ impl ImportStop {
                 match error {
                     LineError::Reference { .. } if is_first => failure
                         .hint("if the file does not have one relationship per line, choose its format with --format"),
+                    LineError::Encoding(_) => failure.at(format_args!("cannot read {}", args.file.display())),
                     _ => failure,
                 }
             }
