@@ -125,14 +125,13 @@ async fn unread_streams_of_one_tenant_block_no_other_and_take_bounded_memory() {
 async fn a_tenant_that_overloads_a_node_is_refused_alone_and_is_named() {
     let tenants = Tenants::start(&["--concurrent-evaluations=1"]).await;
     let noisy = tenants.noisy();
-    // Each check has to look at every group.
-    for part in 0..3 {
-        noisy
-            .write((0..1_000).map(|n| touch(&format!("document:wide#viewer@group:g{part}-{n}#member"))))
-            .await
-            .unwrap();
+    // Each check has to look at every group of a chain.
+    noisy.write([touch("document:deep#viewer@group:g0#member")]).await.unwrap();
+    for first in [0, 1_000, 2_000] {
+        let links = (first..first + 1_000).map(|n| touch(&format!("group:g{n}#member@group:g{}#member", n + 1)));
+        noisy.write(links).await.unwrap();
     }
-    let items = (0..200).map(|n| check_item(&format!("document:wide#view@user:u{n}"))).collect();
+    let items = (0..200).map(|n| check_item(&format!("document:deep#view@user:u{n}"))).collect();
     let expensive = CheckBulkPermissionsRequest { items, ..bulk_check(0) };
     let flood = join_all((0..200).map(async |_| {
         loop {

@@ -1,6 +1,7 @@
 //! Tests the circuit of a lookup with shapes that the random companies lack, and how it meets pages, memory and time.
 
 use super::{all_subjects, resource_lookup, subject_lookup};
+use crate::engine::check::WalkTiming;
 use crate::engine::lookup::*;
 use crate::engine::testbed::{Fixture, and, any, computed, groups, in_graph, minus, qualified};
 use crate::model::TimestampMs;
@@ -73,6 +74,7 @@ fn teams_that_can_block_teams_cost_little_too() {
 
 #[test]
 fn a_first_page_reads_no_whole_circuit_and_a_long_list_is_charged_for_one() {
+    let _timing = WalkTiming::never();
     let fixture = company(in_org);
     let sizes = [i64::MIN, LookupBudget::default().circuit_credit].map(|circuit_credit| {
         let bounds = LookupBudget { circuit_credit, ..LookupBudget::default() };
@@ -104,6 +106,7 @@ fn work_of_page(fixture: &Fixture, limit: usize) -> [u64; 2] {
 /// Each check reads all teams of the organization. The circuit also reads their ten further people each.
 #[test]
 fn a_list_of_subjects_that_ends_early_costs_little_more_than_its_checks() {
+    let _timing = WalkTiming::never();
     let with_viewers = |viewers: &dyn Fn(usize) -> Option<String>| {
         company(|n| {
             let people = (0..10).map(|person| format!("group:g{n}#member@user:p{n}-{person}"));
@@ -130,6 +133,7 @@ fn a_list_of_subjects_that_ends_early_costs_little_more_than_its_checks() {
 /// One check reads all teams, and the other documents use its result. A batch may remember far less than a circuit would.
 #[test]
 fn a_short_list_of_resources_costs_no_more_than_its_checks() {
+    let _timing = WalkTiming::never();
     let fixture = company(|n| {
         let links = [format!("doc:d{n}#viewer@group:g0#member"), format!("doc:d{n}#org@group:org")];
         in_org(n).into_iter().chain(links).collect()

@@ -5,6 +5,7 @@ use proptest::prelude::*;
 
 use super::company::{ADMINISTRATOR, Company};
 use super::{advance_resources, advance_subjects, resource_lookup, subject_lookup};
+use crate::engine::check::WalkTiming;
 use crate::engine::lookup::*;
 use crate::engine::testbed::Fixture;
 use crate::model::{Decision, ObjectId};
@@ -144,5 +145,6 @@ proptest! {
 
 #[test]
 fn checks_alone_grow_too_fast() {
+    let _timing = WalkTiming::never();
     assert!((0..20).any(|seed| too_expensive(seed, i64::MIN).is_some()));
 }

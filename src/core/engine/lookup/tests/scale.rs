@@ -2,6 +2,7 @@
 
 use super::{all_resources, all_subjects, decision, resource_lookup};
 use crate::engine::CancelToken;
+use crate::engine::check::WalkTiming;
 use crate::engine::lookup::*;
 use crate::engine::testbed::{
     Fixture, SchemaText, any, computed, groups, in_graph, minus, object, or, qualified, relation_name, type_name,
@@ -122,6 +123,7 @@ fn temporary_members_are_found_cheaply_until_they_expire() {
 /// Whether tom sees the folder takes more than a batch may read, and the next batch knows nothing of it.
 #[test]
 fn a_folder_shared_by_many_results_is_not_read_for_each() {
+    let _timing = WalkTiming::never();
     let schema = groups()
         .definition("folder")
         .relation("viewer", "group#member")
