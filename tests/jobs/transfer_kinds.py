@@ -157,6 +157,23 @@ def revocation_before_staging(transfer: Transfer, last_lines: list[str]) -> None
     assert store.stored() == frozenset([*fillers, expiring, *last_lines]) - {member}
 
 
+def revocation_in_a_slow_pipe(transfer: Transfer) -> None:
+    """Nor does it undo a revocation that comes before its first batch is full."""
+    side, store = transfer.target, transfer.target.new_store(SCHEMA)
+    revoked, others = "doc:a#reader@user:a", [f"doc:{number}#reader@user:b" for number in range(9)]
+    store.change(frozenset([revoked]))
+    applied = side.figures(0)["quorate_entries_applied_total"]
+    command = [side.binary, "relationship", "import", "-", "--format=lines", "--json", f"--store={store.id}", f"--endpoint={side.address}"]
+    with subprocess.Popen(command, env=side.environment, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, text=True) as client:
+        assert client.stdin
+        print(revoked, file=client.stdin, flush=True)
+        wait_for("both jobs have begun", lambda: side.figures(0)["quorate_entries_applied_total"] >= applied + 2, PATIENCE)
+        store.change(frozenset(), frozenset([revoked]))
+        client.communicate("\n".join(others), PATIENCE)
+        assert client.returncode == 0
+    assert store.stored() == frozenset(others)
+
+
 def deleted_user_during_import(transfer: Transfer) -> None:
     """Deleting a user drops her staged ban, and so must drop the grants that the import reads or writes later."""
     side, store = transfer.target, transfer.target.new_store(SCHEMA)

@@ -28,6 +28,7 @@ RANDOM: dict[str, Kind] = {
 }
 FIXED: dict[str, Kind] = {
     "revocation": kinds.revocation_during_import,
+    "revocation-in-a-slow-pipe": kinds.revocation_in_a_slow_pipe,
     "deleted-user": kinds.deleted_user_during_import,
     "revocation-of-held-line": partial(kinds.revocation_before_staging, last_lines=[]),
     "revocation-of-unread-line": partial(kinds.revocation_before_staging, last_lines=["team:a#member@user:a", "doc:a#banned@user:a"]),

@@ -47,7 +47,7 @@ pub const IMPORT_ENTRY_TUPLES: usize = 20_000;
 /// See [`IMPORT_ENTRY_TUPLES`].
 pub const IMPORT_ENTRY_BYTES: usize = 3 << 20;
 /// Unfinished jobs of one store, beside those of its sources.
-pub const JOBS_PER_STORE: usize = 64;
+pub const JOBS_PER_STORE: usize = 128;
 /// A job that no source owns is discarded after this long without a call.
 pub const JOB_IDLE_MS: u64 = 5 * 60_000;
 /// How long the outcome of such a job is known.

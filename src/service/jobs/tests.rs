@@ -238,6 +238,33 @@ async fn a_job_leaves_out_what_others_named_before_it_was_sent() {
 }
 
 #[tokio::test]
+async fn of_two_jobs_the_one_that_began_later_decides() {
+    for is_later_first in [false, true] {
+        let site = Site::with(&["+doc:a#level@int:1"]).await;
+        let earlier = site.staged(&["-doc:a#level@int:1", "+doc:a#viewer@user:a"]).await;
+        let later = site.staged(&["+doc:a#level@int:2", "+doc:a#viewer@user:a"]).await;
+        for job in if is_later_first { [later, earlier] } else { [earlier, later] } {
+            site.publish(job);
+            if !is_later_first && job == earlier {
+                assert_eq!(site.services.jobs.status(STORE, later).expect("known").staged, 3);
+            }
+        }
+        assert_eq!(site.stored().await, ["doc:a#level@int:2", "doc:a#viewer@user:a"]);
+    }
+}
+
+#[tokio::test]
+async fn a_value_that_was_deleted_before_it_was_sent_still_replaces_the_stored_one() {
+    let site = Site::with(&["+doc:a#level@int:1"]).await;
+    let job = site.staged(&[]).await;
+    site.write(&["-doc:a#level@int:2"]).await;
+    let last =
+        StageChanges { job, sequence: 1, updates: updates(&["+doc:a#level@int:2"]), ends: true, ..Default::default() };
+    site.services.jobs.stage(call(), last).await.expect("in order");
+    assert!(site.stored().await.is_empty());
+}
+
+#[tokio::test]
 async fn a_job_replaces_values_and_an_abandoned_one_leaves_nothing() {
     let site = Site::with(&["+doc:a#level@int:1"]).await;
     let jobs = &site.services.jobs;

@@ -120,13 +120,17 @@ impl<'a> Staging<'a> {
     ) -> Result<StagedWrite, StagingStop> {
         let (order, later, cluster) = (Arc::clone(&self.order), Arc::clone(&self.later), self.cluster.clone());
         let batch = batch.min(limits::job_entry_changes());
+        if file_bytes.is_none() {
+            // A pipe may be slow. A failure matters only once a line is staged, which tries again.
+            let _ = self.jobs.begin().await;
+        }
         let (jobs, in_use, runtime) = (Arc::clone(self.jobs), HashMap::new(), Handle::current());
         let lines = StagedLines { records, order, later, leading: batch, in_use, jobs, cluster, runtime };
         let job = self.jobs.restrictions();
         let mut batches = Batches::from_records(lines, batch, Duplicates::Drop, self.summary.last_line()).ahead(AHEAD);
         let bar = progress(file_bytes);
         // A batch is held until the next one shows that a job is needed.
-        let mut held = None;
+        let (mut held, mut is_one_batch) = (None, true);
         loop {
             let next = job.while_waiting(tokio::time::timeout(PROGRESS_INTERVAL, batches.next())).await;
             match next.map_err(|error| StagingStop::Failed(error.into()))? {
@@ -134,6 +138,7 @@ impl<'a> Staging<'a> {
                 Ok(Some(Ok(batch))) => {
                     self.has_records = true;
                     if let Some(earlier) = held.replace(batch) {
+                        is_one_batch = false;
                         self.stage(&earlier).await?;
                     }
                 }
@@ -151,9 +156,8 @@ impl<'a> Staging<'a> {
             bar.set_message(format!("{} relationships staged, {} to follow", self.count, later.count));
         }
         let Some(last) = held else { return Ok(StagedWrite::Nothing) };
-        if !self.jobs.has_begun()
-            && let Some(written) = self.write_at_once(&last).await?
-        {
+        let is_one_write = is_one_batch && self.later.lock().count == 0;
+        if is_one_write && let Some(written) = self.write_at_once(&last).await? {
             return Ok(written);
         }
         self.stage(&last).await?;

@@ -78,18 +78,22 @@ pub(in crate::apply) fn stage<B: StateBatch>(
     if let Some(refusal) = refusal_of(batch, context, store, &stager, stage)? {
         return Ok(Outcome::Refused(refusal));
     }
-    let updates = stager.job.without_superseded(batch, store, &stage.updates)?;
-    let mut values = updates.iter().filter(|(_, it)| it.kind.replaces()).map(|(_, it)| &it.tuple.key).peekable();
+    let updates = stager.job.with_superseded(batch, store, &stage.updates)?;
+    // A value replaces the earlier ones, even if somebody has deleted it since.
+    let mut values = updates.iter().filter(|(_, it, _)| it.kind.replaces()).map(|(_, it, _)| &it.tuple.key).peekable();
     if values.peek().is_some() {
         for other in batch.other_values(store, &mut values)? {
             stager.set(batch, context, (&other, None), true, None)?;
         }
     }
     let mut idle = IdleUpdates::default();
-    for (index, TupleUpdate { kind, tuple }) in updates.iter().copied() {
+    for (index, TupleUpdate { kind, tuple }, is_superseded) in updates.iter().copied() {
         if kind.replaces() {
             stager.job.unstage_value(batch, store, &tuple.key)?;
             stager.job.note_value(batch, store, &tuple.key)?;
+        }
+        if is_superseded {
+            continue;
         }
         let wanted = (*kind != UpdateKind::Delete).then_some(&tuple.qualifiers);
         let time = stage.times.get(index).copied().flatten();
@@ -102,14 +106,8 @@ pub(in crate::apply) fn stage<B: StateBatch>(
     let Stager { mut job, written, .. } = stager;
     (job.calls, job.heard_at) = (job.calls + u64::from(!stage.write_now), context.now);
     table::update(batch, jobs, context, store, |batch, jobs| {
-        record_written(
-            batch,
-            jobs,
-            context,
-            (store, &job),
-            written,
-            if stage.write_now { Written::Grants } else { Written::Safely },
-        )?;
+        let how = if stage.write_now { Written::Grants } else { Written::Safely };
+        record_written(batch, jobs, context, (store, &job), written, how)?;
         if !stage.part.continues {
             job.end(context);
         }

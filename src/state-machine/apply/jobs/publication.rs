@@ -103,17 +103,19 @@ pub(super) fn record_written<B: StateBatch>(
     if written.is_empty() {
         return Ok(());
     }
-    for other in jobs.jobs.iter_mut().filter(|other| other.id != job.id) {
-        let keys = written.iter().map(|it| (&it.tuple.key, it.kind == UpdateKind::Delete));
-        supersede(batch, store, other, keys.clone())?;
-        // No client writes the tuples of a source, and no order of grants undoes a revocation.
-        let is_same_operation = job.author.operation != 0 && job.author.operation == other.author.operation;
+    fn named(update: &TupleUpdate) -> (&TupleKey, bool) {
+        (&update.tuple.key, update.kind == UpdateKind::Delete)
+    }
+    // Of two jobs, the one that began later decides, whichever writes first.
+    for earlier in jobs.jobs.iter_mut().filter(|other| other.id < job.id) {
+        supersede(batch, store, earlier, written.iter().map(named))?;
+        // No client writes the tuples of a source, and no order of plain grants undoes a revocation.
+        let is_same_operation = job.author.operation != 0 && job.author.operation == earlier.author.operation;
+        let may_revoke = |update: &&TupleUpdate| {
+            how != Written::Grants || update.kind == UpdateKind::Delete || !update.tuple.qualifiers.is_empty()
+        };
         if job.source.is_none() && !is_same_operation {
-            other.note_superseded(
-                batch,
-                store,
-                keys.filter(|(_, is_deletion)| *is_deletion || how != Written::Grants),
-            )?;
+            earlier.note_superseded(batch, store, written.iter().filter(may_revoke).map(named))?;
         }
     }
     let metadata_json = if how == Written::InGate { gated(&job.metadata_json) } else { job.metadata_json.clone() };

@@ -207,31 +207,33 @@ impl Job {
         Ok(())
     }
 
-    /// The updates that no write or deletion has named since the job began, each with its position.
-    pub(super) fn without_superseded<'u, B: StateBatch>(
+    /// The updates, each with its position, and with whether a write or deletion has named its tuple since the job began. Those of
+    /// an attribute that has got another value since then are missing.
+    pub(super) fn with_superseded<'u, B: StateBatch>(
         &self,
         batch: &mut B,
         store: StoreId,
         updates: &'u [TupleUpdate],
-    ) -> Result<Vec<(usize, &'u TupleUpdate)>, StoreError> {
+    ) -> Result<Vec<(usize, &'u TupleUpdate, bool)>, StoreError> {
         if self.has_superseded {
-            batch.prefetch_values(
-                store,
-                updates.iter().map(|it| tuple_key(self.id, SUPERSEDED, &it.tuple.key)).collect(),
-            )?;
+            let keys = updates.iter().map(|it| tuple_key(self.id, SUPERSEDED, &it.tuple.key));
+            batch.prefetch_values(store, keys.collect())?;
         }
         let wide = self.cancellations(batch, store, || key_of(self.id, WIDE, &[]))?;
-        let mut kept = Vec::with_capacity(updates.len());
+        let mut found = Vec::with_capacity(updates.len());
         for (index, update @ TupleUpdate { kind, tuple }) in updates.iter().enumerate() {
-            let is_superseded = self.has_superseded
-                && (batch.value(store, &tuple_key(self.id, SUPERSEDED, &tuple.key))?.is_some()
-                    || kind.replaces()
-                        && batch.value(store, &attribute_key(self.id, SUPERSEDED, &tuple.key))?.is_some());
-            if !is_superseded && (*kind == UpdateKind::Delete || !self.is_cancelled(batch, store, &wide, tuple)?) {
-                kept.push((index, update));
+            if self.has_superseded
+                && kind.replaces()
+                && batch.value(store, &attribute_key(self.id, SUPERSEDED, &tuple.key))?.is_some()
+            {
+                continue;
             }
+            let is_named =
+                self.has_superseded && batch.value(store, &tuple_key(self.id, SUPERSEDED, &tuple.key))?.is_some();
+            let is_cancelled = *kind != UpdateKind::Delete && self.is_cancelled(batch, store, &wide, tuple)?;
+            found.push((index, update, is_named || is_cancelled));
         }
-        Ok(kept)
+        Ok(found)
     }
 
     /// Cancels the job's tuples that a deletion matches.
