@@ -19,7 +19,7 @@ pub struct Answer {
 /// Why an edge cannot answer a query. None of these means a denial, let alone an allow.
 #[derive(Debug, thiserror::Error)]
 pub enum NoAnswer {
-    /// The edge may not answer now: it is loading, has no lease, or was fenced by the cluster.
+    /// The edge may not answer now: it is loading, has no lease, or was evicted by the cluster.
     #[error("the edge cannot answer now, because it has no valid lease from the cluster; try again soon")]
     Unavailable,
     /// The edge does not hold all relationships that the answer depends on.

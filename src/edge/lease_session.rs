@@ -125,7 +125,7 @@ impl LeaseSession {
 
     /// Stops answering, and tells the cluster if possible, so that no write waits for this edge.
     pub(crate) async fn leave(&self, shared: &Shared) {
-        shared.point.load().fenced();
+        shared.point.load().evicted();
         // Followers use their leases until these end, and the next process may use the copy on the disk.
         let goes_on = !shared.downstream.has_no_leaseholder()
             || (shared.agreed_staleness().is_some() && shared.settings.folder.is_some());

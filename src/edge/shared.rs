@@ -231,7 +231,7 @@ impl Shared {
     pub(crate) fn leaves_for_good(&self) -> bool {
         self.leaves_on_stop && *self.leaves_for_good.get_or_init(|| {
             // First: without a lease of its own, the edge grants none to an edge that begins to follow now.
-            self.point.load().fenced();
+            self.point.load().evicted();
             let is_alone = self.downstream.count() == 0 && self.downstream.is_alone();
             if !is_alone {
                 tracing::warn!(target: LOG_TARGET, "other edges follow this edge, so it keeps its copy and its slot");
@@ -344,7 +344,7 @@ impl Shared {
     /// Stops answering from the current state, here, in the followers, and in the next process.
     pub(crate) fn discard(&self) {
         self.discarded.store(true, Release);
-        self.point.load().fenced();
+        self.point.load().evicted();
         self.staleness.forget();
         self.downstream.discard();
         self.copy_is_void.notify_one();

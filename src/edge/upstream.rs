@@ -227,7 +227,7 @@ impl Upstream {
                 () = self.shared.stop.cancelled() => break,
             }
         }
-        self.shared.point.load().fenced();
+        self.shared.point.load().evicted();
         if self.shared.leaves_for_good() {
             departure::leave(&self.shared, self.scope(), self.at, self.predecessor).await;
         }
@@ -465,8 +465,8 @@ impl Upstream {
             }
             Some(Message::Fenced(fenced)) => {
                 tracing::warn!(reason = %fenced.reason, "the cluster has fenced this edge; it registers again");
-                self.shared.point.load().fenced();
-                self.shared.downstream.fenced();
+                self.shared.point.load().evicted();
+                self.shared.downstream.evicted();
                 session.is_registered = false;
                 session.register(&self.shared, self.predecessor);
             }
@@ -559,7 +559,7 @@ impl Upstream {
                 point.granted_for(granted.number, lease, now)
             }
         };
-        // A renewal from before the edge was fenced says nothing about its current state.
+        // A renewal from before the edge was evicted says nothing about its current state.
         let Some(sent) = sent else { return };
         if self.reason.take().is_some() {
             tracing::info!("the edge follows the cluster again");

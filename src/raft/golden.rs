@@ -364,7 +364,7 @@ fn read_leases(golden: &mut Golden) {
         ChangeReadLeases::SetRegions { regions: regions.clone() },
         ChangeReadLeases::Register { instance, node_id, process },
         ChangeReadLeases::Release { instance },
-        ChangeReadLeases::Fence { instance, registered_at: at, term: 3 },
+        ChangeReadLeases::Evict { instance, registered_at: at, term: 3 },
     ];
     golden.record("change_read_leases", &changes.map(CommandBody::from));
     let holders = [(instance, HolderRecord { node_id, process, registered_at: at })].into();
@@ -376,7 +376,7 @@ fn read_leases(golden: &mut Golden) {
         LeaseMessage::Resign,
     ];
     golden.record("lease_messages", &messages);
-    let answers = [RenewalAnswer::Granted { floor: at }, RenewalAnswer::NotNow, RenewalAnswer::Fenced];
+    let answers = [RenewalAnswer::Granted { floor: at }, RenewalAnswer::NotNow, RenewalAnswer::Evicted];
     golden.record("lease_answers", &(answers, true));
     golden.record("unstable", &Attempt::Unstable(Applied::first(at, Outcome::Done)));
 }
@@ -522,9 +522,9 @@ fn log_and_state(golden: &mut Golden) {
     golden.record("shadows", &BTreeMap::from([(StoreId::DEFAULT, shadow)]));
     let RegisterPoint { instance, name, version, questions, lease_ms, key, .. } = point();
     let registered_at = Revision::new(6);
-    let fenced_at = Some(Revision::new(9));
+    let evicted_at = Some(Revision::new(9));
     let store = StoreId::DEFAULT;
-    let point = PointRecord { store, name, version, questions, lease_ms, key, registered_at, fenced_at };
+    let point = PointRecord { store, name, version, questions, lease_ms, key, registered_at, evicted_at };
     let setting = TypeEnforcementMode { mode: EnforcementMode::Shadow, share: "10%".parse().unwrap() };
     let modes = EnforcementModes {
         since: Revision::new(8),

@@ -99,7 +99,7 @@ impl StreamItem for PointEvent {
             | Self::Progress { .. }
             | Self::Registered { .. }
             | Self::Granted { .. }
-            | Self::Fenced { .. } => 0,
+            | Self::Evicted { .. } => 0,
         }
     }
 }

@@ -247,8 +247,8 @@ impl Process {
                 self.renew(to);
             }
             PointEvent::Granted { number, .. } => _ = self.point.granted(number, self.now()),
-            PointEvent::Fenced { .. } => {
-                self.point.fenced();
+            PointEvent::Evicted { .. } => {
+                self.point.evicted();
                 *registered = false;
                 self.register(to);
                 self.clients.net.count("points given up", 1);

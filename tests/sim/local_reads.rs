@@ -297,7 +297,7 @@ impl World {
                 ChangeReadLeases::SetRegions { .. } => "switches of local reads",
                 ChangeReadLeases::Register { .. } => "holders registered",
                 ChangeReadLeases::Release { .. } => "leases released",
-                ChangeReadLeases::Fence { .. } => "holders given up",
+                ChangeReadLeases::Evict { .. } => "holders given up",
             };
             self.net.count(what, 1);
         }

@@ -258,7 +258,7 @@ fn from_event(services: &Services, event: PointEvent) -> Result<wire::FollowResp
             history_hash: hash(update.index)?,
             ..from_suspension_update(&update)
         }),
-        PointEvent::Fenced { reason, discard } => Message::Fenced(wire::Fenced { reason, discard }),
+        PointEvent::Evicted { reason, discard } => Message::Fenced(wire::Fenced { reason, discard }),
     };
     Ok(wire::FollowResponse { message: Some(message) })
 }

@@ -1,10 +1,10 @@
 //! The leader's table of enforcement points (processes, such as edges, that answer checks from their own copy of the
 //! data): the log index that each point has confirmed, and until when it may hold a lease. A point whose lease has
-//! certainly expired is then *fenced* by a log entry: it allows nothing until it registers again, and no write waits
+//! certainly expired is then *evicted* by a log entry: it allows nothing until it registers again, and no write waits
 //! for it.
 //!
 //! The table is in memory. The facts that must outlive a leader are in the log: which points are registered, and which
-//! are fenced.
+//! are evicted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub enum PointReadiness {
     Decides,
     /// The point may still allow something without the write, for at most this long unless it renews its lease.
     MayAllow(Duration),
-    /// The point was silent for longer than a lease lasts: it can allow nothing, and is to be fenced in the log.
+    /// The point was silent for longer than a lease lasts: it can allow nothing, and is to be evicted in the log.
     Silent,
 }
 
@@ -49,8 +49,8 @@ struct PointLease {
     /// When the last granted renewal arrived; or since when the leader has known the point.
     renewed: Option<Duration>,
     confirmed: u64,
-    /// Whether it is being fenced.
-    fenced: bool,
+    /// Whether it is being evicted.
+    evicted: bool,
 }
 
 impl LeaseTable {
@@ -67,7 +67,7 @@ impl LeaseTable {
         self.points = registered
             .into_iter()
             .map(|PointRegistration { instance, at, lease: _ }| {
-                let fresh = PointLease { at, renewed: just_renewed, confirmed: 0, fenced: false };
+                let fresh = PointLease { at, renewed: just_renewed, confirmed: 0, evicted: false };
                 (instance, before.get(&instance).copied().filter(|known| known.at == at).unwrap_or(fresh))
             })
             .collect();
@@ -88,7 +88,7 @@ impl LeaseTable {
         if asked.is_none_or(|asked| asked < arrived) {
             return false;
         }
-        let Some(known) = self.registered(instance, at).filter(|known| !known.fenced) else { return false };
+        let Some(known) = self.registered(instance, at).filter(|known| !known.evicted) else { return false };
         known.renewed = known.renewed.max(Some(arrived));
         true
     }
@@ -114,17 +114,17 @@ impl LeaseTable {
         if left.is_zero() { PointReadiness::Silent } else { PointReadiness::MayAllow(left) }
     }
 
-    /// Stops granting renewals for this registration in this term, since the entry that fences it is on its way.
-    pub fn fence(&mut self, instance: u64, at: u64) {
+    /// Stops granting renewals for this registration in this term, since the entry that evicts it is on its way.
+    pub fn evict(&mut self, instance: u64, at: u64) {
         if let Some(known) = self.registered(instance, at) {
-            known.fenced = true;
+            known.evicted = true;
         }
     }
 
-    /// Undoes [`LeaseTable::fence`], once it is certain that the fencing entry entered no log.
+    /// Undoes [`LeaseTable::evict`], once it is certain that the eviction entered no log.
     pub fn keep(&mut self, instance: u64, at: u64) {
         if let Some(known) = self.registered(instance, at) {
-            known.fenced = false;
+            known.evicted = false;
         }
     }
 
@@ -206,16 +206,16 @@ mod tests {
         assert!(!leases.grant(1, 5, at(10), None), "no majority said so");
         assert!(!leases.grant(1, 5, at(10), Some(at(9))), "it said so before");
         assert!(!leases.grant(2, 5, at(10), Some(at(10))), "nobody knows it");
-        leases.fence(1, 5);
+        leases.evict(1, 5);
         assert!(!leases.grant(1, 5, at(10), Some(at(10))));
         leases.keep(1, 5);
         assert!(leases.grant(1, 5, at(10), Some(at(10))));
-        leases.fence(1, 5);
+        leases.evict(1, 5);
         leases.follow(2, [], at(20));
         assert!(!leases.grant(1, 5, at(20), Some(at(20))));
         leases.follow(2, [point(1, 9)], at(30));
         assert!(!leases.grant(1, 5, at(30), Some(at(30))), "it does not know that it was given up");
-        leases.fence(1, 5);
+        leases.evict(1, 5);
         assert!(leases.grant(1, 9, at(30), Some(at(30))), "it was registered again");
     }
 
@@ -224,7 +224,7 @@ mod tests {
         let mut leases = LeaseTable::default();
         let one = point(1, 5);
         leases.follow(2, [one], at(0));
-        leases.fence(1, 5);
+        leases.evict(1, 5);
         assert_eq!(leases.readiness(one, 6, at(9000)), PointReadiness::Silent);
         leases.follow(4, [one], at(9000));
         assert_eq!((leases.term(), leases.readiness(one, 6, at(9000))), (4, PointReadiness::MayAllow(at(3090))));

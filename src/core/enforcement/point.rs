@@ -1,6 +1,6 @@
 //! Decides whether an enforcement point (a process, such as an edge, that answers checks from its own copy of the data)
 //! may answer. Tracks the point's lease, and the log indexes that running checks read, so that the point *confirms* an
-//! index to the cluster only when no check uses older data. A *fenced* point has lost its registration, and allows
+//! index to the cluster only when no check uses older data. An *evicted* point has lost its registration, and allows
 //! nothing.
 //!
 //! A check takes a [`CheckGuard`] when it begins, reads the newest view (a snapshot of the data), and calls
@@ -102,9 +102,9 @@ impl EnforcementPoint {
         self.rest().lease = lease;
     }
 
-    /// Records that the cluster has fenced the point. It allows nothing until it is registered again and has a new
+    /// Records that the cluster has evicted the point. It allows nothing until it is registered again and has a new
     /// lease.
-    pub fn fenced(&self) {
+    pub fn evicted(&self) {
         let mut rest = self.rest();
         rest.renewals.clear();
         self.lease_end.store(0, SeqCst);
@@ -263,7 +263,7 @@ mod tests {
         let number = point.renew(at(3200));
         point.granted(number, at(3300));
         assert!(point.may_answer(&guard, at(3300)));
-        point.fenced();
+        point.evicted();
         assert!(!point.may_answer(&guard, at(3300)));
         point.granted(number, at(3301));
         assert!(point.begin(at(3301)).is_none(), "it was granted before");

@@ -4,7 +4,7 @@
 //! older data.
 //!
 //! Invariants: a relay confirms an index only when each downstream point has confirmed it or has no lease; and no lease that a
-//! relay grants outlasts its own. So a leader that fences (unregisters) the relay has waited for all its points. This
+//! relay grants outlasts its own. So a leader that evicts the relay has waited for all its points. This
 //! also covers the leases of an earlier registration, since the relay may return to the leader that granted its earlier
 //! lease.
 
@@ -43,14 +43,14 @@ impl Relay {
     /// since this point may still have the lease of the later one.
     pub fn registered(&mut self, registered_at: u64, now: Duration) {
         if registered_at > self.from {
-            self.fenced(now);
+            self.evicted(now);
             self.from = registered_at;
         }
         self.is_registered = true;
     }
 
     /// Records that this point is not registered any more, and so none of its downstream points.
-    pub fn fenced(&mut self, now: Duration) {
+    pub fn evicted(&mut self, now: Duration) {
         self.former.retain(|_, former| former.end > now);
         for point in std::mem::take(&mut self.below).into_values() {
             if Mutant::RelayForgetsFollowers.is_on() {
@@ -69,7 +69,7 @@ impl Relay {
 
     /// Records that this point follows another cluster, whose indexes cannot be compared with those so far.
     pub fn reset(&mut self, now: Duration) {
-        self.fenced(now);
+        self.evicted(now);
         self.from = 0;
         self.former.values_mut().for_each(|former| former.confirmed = 0);
     }
@@ -233,7 +233,7 @@ mod tests {
 
     #[test]
     fn a_lease_is_waited_for_whatever_becomes_of_the_registration() {
-        let changes: [fn(&mut Relay); 2] = [|relay| relay.registered(8, at(1500)), |relay| relay.fenced(at(1500))];
+        let changes: [fn(&mut Relay); 2] = [|relay| relay.registered(8, at(1500)), |relay| relay.evicted(at(1500))];
         for change in changes {
             let mut relay = Relay::default();
             relay.registered(7, at(0));

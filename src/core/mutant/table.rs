@@ -428,7 +428,7 @@ mutants! {
         LeaseBeforeStart,
         /// A point answers from a state before its registration.
         PointAnswersFromBefore,
-        /// A leader fences points in a later term than that in which it found them silent.
+        /// A leader evicts points in a later term than that in which it found them silent.
         PointGivenUpLate,
         /// A node confirms later entries for a point that has not confirmed the last one that concerns it.
         PointSpokenForEarly,
@@ -445,7 +445,7 @@ mutants! {
         LeaseWithoutEnd,
         /// The leader does not wait until the lease of a silent point has ended.
         SilentPointIgnored,
-        /// A relay that is registered anew, or fenced, does not wait for the leases of its former downstream points.
+        /// A relay that is registered anew, or evicted, does not wait for the leases of its former downstream points.
         RelayForgetsFollowers,
         /// A point is taken for ended on the word of a successor without its lock, such as one with a copy of its directory.
         SuccessorFromACopy,
@@ -467,7 +467,7 @@ mutants! {
         ReadLeaseWithoutFloor,
         /// A lease is usable before its holder's own registration, although earlier entries become stable without the holder.
         ReadLeaseBeforeRegistration,
-        /// A new leader grants a lease before it has applied the entries of earlier terms, one of which may fence the holder.
+        /// A new leader grants a lease before it has applied the entries of earlier terms, one of which may evict the holder.
         ReadLeaseDespiteFence,
         /// A new leader does not treat the registered holders as just renewed.
         ReadLeasesEndWithLeader,

@@ -74,9 +74,9 @@ impl Downstream {
         self.registry().registered(registered_at, lease, clock::now());
     }
 
-    /// Notes that this edge was fenced: its followers must register again, and count until their leases have ended.
-    pub(crate) fn fenced(&self) {
-        self.registry().fenced(clock::now());
+    /// Notes that this edge was evicted: its followers must register again, and count until their leases have ended.
+    pub(crate) fn evicted(&self) {
+        self.registry().evicted(clock::now());
     }
 
     /// Passes on `messages`, which resulted in a new `state` of this edge.

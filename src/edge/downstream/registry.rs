@@ -48,8 +48,8 @@ impl Registry {
         self.remove_expired();
     }
 
-    pub(super) fn fenced(&mut self, now: Duration) {
-        self.relay.fenced(now);
+    pub(super) fn evicted(&mut self, now: Duration) {
+        self.relay.evicted(now);
         self.members.clear();
     }
 
@@ -224,7 +224,7 @@ mod tests {
         };
         let mut registry = Registry { members: BTreeMap::from([(7, follower)]), lease: second, ..Registry::default() };
         registry.note_contact(7, Duration::ZERO);
-        registry.fenced(second);
+        registry.evicted(second);
         assert_eq!((registry.count(), registry.is_alone(hour), registry.is_alone(2 * hour)), (0, false, true));
         registry.forget(7, hour);
         assert!(registry.is_alone(hour));

@@ -293,7 +293,7 @@ async fn an_index_is_confirmed_only_after_downstream_edges_confirm_it() {
     until(|| upper.shared.point.load().confirmed() == 7).await;
     assert_eq!((upper.shared.confirmed(), upper.shared.downstream.has_no_leaseholder()), (6, false));
 
-    // Also when the upper edge is fenced and registered anew, as by an edge above it: the lease of the lower one lasts.
+    // Also when the upper edge is evicted and registered anew, as by an edge above it: the lease of the lower one lasts.
     stream.say([Message::Fenced(Fenced { reason: "a test".to_owned(), discard: false })]).await;
     stream.register(7).await;
     stream.say([progress(8)]).await;

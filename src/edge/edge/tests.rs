@@ -297,7 +297,7 @@ async fn an_edge_with_max_staleness_answers_from_a_recent_state_without_a_lease(
     assert!(!edge.is_ready(), "how old its state is, nobody has said");
     stream.grant_fresh(5).await;
     edge.ready().await;
-    edge.shared.point.load().fenced();
+    edge.shared.point.load().evicted();
     assert!(allows(&edge, QUERY).expect("it needs no lease"));
     edge.stop().await;
 

@@ -1,10 +1,10 @@
 //! On the leader: grants leases to enforcement points, and tracks which points a write still waits for. A point is a
 //! process, such as an edge, that answers checks from its own copy of the data, and may allow requests only under a
-//! lease. The leader *fences* a point that stays silent: it records that the lease has expired, so writes stop waiting
+//! lease. The leader *evicts* a point that stays silent: it records that the lease has expired, so writes stop waiting
 //! for it.
 //!
 //! Invariant: decisions about silent points take effect through a log entry that is valid in this term only. So a
-//! deposed leader that does not know it yet fences no point.
+//! deposed leader that does not know it yet evicts no point.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -32,15 +32,15 @@ use crate::{Propose as _, ProposeError};
 
 /// Time limit for applying what a majority has confirmed.
 pub(super) const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
-/// Time limit for fencing a point.
-const FENCING_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time limit for evicting a point.
+const EVICTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval between two queries to a node that has nothing new to report.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The number of concurrent queries to one node.
 const QUERIES: usize = 8;
 /// Time limit for a node to report what its points confirm.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
-/// Points that were silent for this long are fenced even if no write waits for them, since each occupies a slot.
+/// Points that were silent for this long are evicted even if no write waits for them, since each occupies a slot.
 const MAX_SILENCE: Duration = Duration::from_secs(60);
 
 /// The points as the leader of a term knows them.
@@ -107,14 +107,14 @@ impl EnforcementPoints {
         let term = self.leader.leads_in();
         let arrived = self.now();
         let confirmed = self.proposer.confirmation().confirm().await;
-        // A point that another leader has fenced is not registered in the state that holds what the majority confirmed.
+        // A point that another leader has evicted is not registered in the state that holds what the majority confirmed.
         let is_current = match &confirmed {
             Ok(index) => self.has_applied(*index, monotonic() + APPLY_TIMEOUT).await,
             Err(_) => false,
         };
         let leases = self.as_leader(|leader_leases, _| {
             // The state is current only if this node still leads in the same term: otherwise another leader may have
-            // fenced points in between.
+            // evicted points in between.
             let asked = (is_current && term == Some(leader_leases.leases.term())).then_some(arrived);
             let grant = |renewal: &Renewal| {
                 leader_leases.leases.confirm(renewal.instance, renewal.confirmed);
@@ -123,7 +123,7 @@ impl EnforcementPoints {
                 match leader_leases.leases.grant(instance, registered_at.index(), arrived, asked) {
                     true => RenewalResult::Granted,
                     false if asked.is_some() && !leader_leases.table.is_registered(instance, registered_at) => {
-                        RenewalResult::Fenced
+                        RenewalResult::Evicted
                     }
                     false => RenewalResult::NotNow,
                 }
@@ -162,7 +162,7 @@ impl EnforcementPoints {
             for (point, readiness) in awaited {
                 match readiness {
                     PointReadiness::MayAllow(longest) => next = next.min(longest),
-                    PointReadiness::Silent => silent.push(self.fence(store, point)),
+                    PointReadiness::Silent => silent.push(self.evict(store, point)),
                     PointReadiness::Decides => {}
                 }
             }
@@ -180,19 +180,19 @@ impl EnforcementPoints {
         }
     }
 
-    /// Fences a silent point by a log entry.
-    async fn fence(
+    /// Evicts a silent point by a log entry.
+    async fn evict(
         &self,
         store: StoreId,
         PointRegistration { instance, at, .. }: PointRegistration,
     ) -> Result<(), Rejection> {
         let term = self.as_leader(|leader_leases, _| {
-            leader_leases.leases.fence(instance, at);
+            leader_leases.leases.evict(instance, at);
             leader_leases.leases.term()
         })?;
-        let change = PointChange::Fence { instance, registered_at: Revision::new(at), term };
+        let change = PointChange::Evict { instance, registered_at: Revision::new(at), term };
         let body = ChangePoints { store, change }.into();
-        match self.proposer.propose(body, monotonic() + FENCING_TIMEOUT).await {
+        match self.proposer.propose(body, monotonic() + EVICTION_TIMEOUT).await {
             Ok(applied) if applied.outcome.refusal().is_none() => {
                 METRICS.points.fenced.inc();
                 log_warn!(instance, %store, "an enforcement point did not renew its lease and was fenced");
@@ -201,7 +201,7 @@ impl EnforcementPoints {
                 Ok(())
             }
             // The term has changed, or the outcome is unknown: the current leader checks the point again.
-            Ok(_) | Err(ProposeError::Unknown(_)) => Err(fencing_failed()),
+            Ok(_) | Err(ProposeError::Unknown(_)) => Err(eviction_failed()),
             Err(
                 ProposeError::NotProposed(_)
                 | ProposeError::Overloaded
@@ -209,21 +209,21 @@ impl EnforcementPoints {
                 | ProposeError::Expired,
             ) => {
                 self.as_leader(|leader_leases, _| leader_leases.leases.keep(instance, at))?;
-                Err(fencing_failed())
+                Err(eviction_failed())
             }
         }
     }
 
-    /// Stops renewing the lease of a point, and fences the point once the lease has ended.
+    /// Stops renewing the lease of a point, and evicts the point once the lease has ended.
     async fn end(&self, store: StoreId, instance: u64) -> LeaseRemainder {
         let readiness = self.as_leader(|leader_leases, now| {
             let (point, _) = leader_leases.table.registered().find(|(point, _)| point.instance == instance)?;
-            leader_leases.leases.fence(point.instance, point.at);
+            leader_leases.leases.evict(point.instance, point.at);
             Some((point, leader_leases.leases.readiness(point, u64::MAX, now)))
         })?;
         match readiness {
             Some((_, PointReadiness::MayAllow(left))) => Ok(left),
-            Some((point, PointReadiness::Silent)) => self.fence(store, point).await.map(|()| Duration::ZERO),
+            Some((point, PointReadiness::Silent)) => self.evict(store, point).await.map(|()| Duration::ZERO),
             Some((_, PointReadiness::Decides)) | None => Ok(Duration::ZERO),
         }
     }
@@ -306,7 +306,7 @@ impl EnforcementPoints {
     }
 }
 
-fn fencing_failed() -> Rejection {
+fn eviction_failed() -> Rejection {
     Rejection::NotConfirmed("an enforcement point that does not respond could not be fenced".into())
 }
 
@@ -344,8 +344,8 @@ impl Drop for AwaitingWrite<'_> {
     }
 }
 
-/// Fences points that were silent for long, while this node leads.
-pub(super) async fn fence_silent_points(points: Weak<EnforcementPoints>) {
+/// Evicts points that were silent for long, while this node leads.
+pub(super) async fn evict_silent_points(points: Weak<EnforcementPoints>) {
     loop {
         tokio::time::sleep(MAX_SILENCE / 6).await;
         let Some(points) = points.upgrade() else { return };
@@ -363,7 +363,7 @@ pub(super) async fn fence_silent_points(points: Weak<EnforcementPoints>) {
             silent.map(|(point, record)| (record.store, point)).collect::<Vec<_>>()
         });
         for (store, point) in silent.unwrap_or_default() {
-            if points.fence(store, point).await.is_err() {
+            if points.evict(store, point).await.is_err() {
                 break;
             }
         }

@@ -26,7 +26,7 @@ pub(crate) enum PointRequest {
     Confirm(Vec<(StoreId, Revision)>),
     /// To the leader: report what it knows of the points of a store. The answer is [`PointStates`].
     Survey(StoreId),
-    /// To the leader: stop renewing the lease of a point, and fence the point once the lease has ended. The answer is
+    /// To the leader: stop renewing the lease of a point, and evict the point once the lease has ended. The answer is
     /// [`LeaseRemainder`].
     End {
         store: StoreId,
@@ -72,7 +72,7 @@ pub enum RenewalResult {
     /// The lease is granted, and counts from when the renewal was sent.
     Granted,
     /// The point is no longer registered.
-    Fenced,
+    Evicted,
     /// The lease could not be granted now; a later renewal may succeed.
     NotNow,
 }
@@ -80,7 +80,7 @@ pub enum RenewalResult {
 pub(crate) type RenewalResults = Result<Vec<RenewalResult>, Rejection>;
 /// The points that may still allow something without the write.
 pub(crate) type MissingPoints = Result<Vec<u64>, Rejection>;
-/// The remaining time of the lease; zero once the point was fenced.
+/// The remaining time of the lease; zero once the point was evicted.
 pub(crate) type LeaseRemainder = Result<Duration, Rejection>;
 /// The least age of the state of a node, if it lacks an entry.
 pub(crate) type NodeSilence = Result<Duration, Rejection>;

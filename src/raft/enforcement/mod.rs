@@ -112,7 +112,7 @@ impl EnforcementPoints {
             renewals,
         });
         tasks::spawn(renewals::forward_renewals(Arc::downgrade(&points), waiting));
-        tasks::spawn(leases::fence_silent_points(Arc::downgrade(&points)));
+        tasks::spawn(leases::evict_silent_points(Arc::downgrade(&points)));
         tasks::spawn(nodes::track_leadership_and_removals(
             Arc::downgrade(&points),
             points.leader.clone(),

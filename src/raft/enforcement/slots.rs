@@ -1,5 +1,5 @@
 //! Counts the *slots* of enforcement points (processes, such as edges, that answer checks from their own copy of the
-//! data). Each registered point uses one of the cluster's slots, and one of its API key's, until it leaves or is fenced.
+//! data). Each registered point uses one of the cluster's slots, and one of its API key's, until it leaves or is evicted.
 //! So a point that has stopped may keep a new one out.
 
 use std::collections::BTreeMap;

@@ -235,7 +235,7 @@ pub(super) fn point_messages(golden: &mut Golden) {
         PointRequest::Applied { at, timeout },
     ];
     golden.message("point_requests", &requests);
-    let renewed = vec![RenewalResult::Granted, RenewalResult::Fenced, RenewalResult::NotNow];
+    let renewed = vec![RenewalResult::Granted, RenewalResult::Evicted, RenewalResult::NotNow];
     golden.message::<RenewalResults>("renew_reply", &Ok(renewed));
     golden.message::<MissingPoints>("await_reply", &Ok(vec![7]));
     golden.message("confirm_reply", &Confirmations { points: vec![(7, 9)], complete: true });

@@ -1,9 +1,9 @@
 //! On the leader: grants read leases, which let a node (a *holder*) answer linearizable reads without asking the
 //! leader. The leader also learns what the holders have applied, tells all members the *stable index* (the last index
-//! that every holder has applied), and *fences* holders whose leases have ended: it removes them, so that writes stop
+//! that every holder has applied), and *evicts* holders whose leases have ended: it removes them, so that writes stop
 //! waiting for them.
 //!
-//! Invariant: a holder stops counting only when the entry that fences it is applied, and that entry is valid in this term only.
+//! Invariant: a holder stops counting only when the entry that evicts it is applied, and that entry is valid in this term only.
 //! So a deposed leader that does not know it yet cannot declare an index stable too early.
 
 use std::collections::BTreeMap;
@@ -29,12 +29,12 @@ use crate::attempt::Attempt;
 use crate::tasks::{self, Unattended};
 
 /// A holder that lacks an entry of this age gets no lease. So a write waits at most for this time, for a lease with its margin,
-/// and for the entry that fences.
+/// and for the entry that evicts.
 pub(super) const MAX_LAG: Duration = Duration::from_secs(1);
 /// A holder that falls behind again within this time is not trusted as soon as the first time.
 pub(super) const RELAPSE: Duration = Duration::from_secs(20);
-/// Time limit for fencing a holder, before it is proposed again.
-const FENCING_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time limit for evicting a holder, before it is proposed again.
+const EVICTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The holders as the leader of a term knows them.
 #[derive(Default)]
@@ -50,7 +50,7 @@ pub(super) struct GrantorState {
 }
 
 impl GrantorState {
-    /// The answer to a holder. One that falls behind again within [`RELAPSE`] is told that it is fenced, so that it releases
+    /// The answer to a holder. One that falls behind again within [`RELAPSE`] is told that it is evicted, so that it releases
     /// its lease and serves its probation: otherwise it would delay writes each time.
     fn answer(&mut self, instance: u64, decision: Result<u64, LeaseRefusal>, now: Duration) -> RenewalAnswer {
         self.recoveries
@@ -62,10 +62,10 @@ impl GrantorState {
             }
             Err(LeaseRefusal::Behind) => match self.recoveries.entry(instance).or_default() {
                 None => RenewalAnswer::NotNow,
-                Some(_) => RenewalAnswer::Fenced,
+                Some(_) => RenewalAnswer::Evicted,
             },
             Err(LeaseRefusal::NotConfirmed) => RenewalAnswer::NotNow,
-            Err(LeaseRefusal::Fenced) => RenewalAnswer::Fenced,
+            Err(LeaseRefusal::Evicted) => RenewalAnswer::Evicted,
         }
     }
 }
@@ -115,7 +115,7 @@ impl ReadLeases {
         } else {
             self.node.proposer.confirmation().confirm().await.ok()?
         };
-        // An earlier leader may have fenced the holder. Fences of this term are known before they are proposed, so later grants
+        // An earlier leader may have evicted the holder. Evictions of this term are known before they are proposed, so later grants
         // need not wait for apply: an entry that takes long would cost every holder its registration.
         let is_caught_up = if Mutant::ReadLeaseDespiteFence.is_on() { true } else { is_caught_up };
         if !is_caught_up && !self.has_applied(floor, monotonic() + CALL_TIMEOUT).await {
@@ -192,11 +192,11 @@ impl ReadLeases {
         tokio::select! {
             biased;
             () = self.follow_applied() => {}
-            _ = futures::future::join(self.fence_silent(), announcing) => {}
+            _ = futures::future::join(self.evict_silent(), announcing) => {}
         }
     }
 
-    /// Updates the stable index with each applied entry: a holder may have reported it already, or be fenced by it.
+    /// Updates the stable index with each applied entry: a holder may have reported it already, or be evicted by it.
     async fn follow_applied(&self) {
         let mut applied = self.node.applied.clone();
         loop {
@@ -207,11 +207,11 @@ impl ReadLeases {
         }
     }
 
-    /// Fences each holder as soon as its lease has certainly ended, also if no write waits: the next one need not.
-    async fn fence_silent(self: &Arc<Self>) {
+    /// Evicts each holder as soon as its lease has certainly ended, also if no write waits: the next one need not.
+    async fn evict_silent(self: &Arc<Self>) {
         loop {
             let found = self.as_leader(|state, now| {
-                let silent = state.leases.fence_silent(now);
+                let silent = state.leases.evict_silent(now);
                 let with_node =
                     |holder: HolderRegistration| Some((holder, state.table.holders.get(&holder.instance)?.node_id));
                 let silent: Vec<_> = silent.into_iter().filter_map(with_node).collect();
@@ -221,9 +221,9 @@ impl ReadLeases {
                 // A holder that registers meanwhile has more time than all others.
                 Some((_, silent, expiry)) if silent.is_empty() => expiry.unwrap_or(READ_LEASE),
                 Some((term, silent, _)) => {
-                    // The entry that fences the last holder ends this task, before its proposal is answered.
-                    let fence = |(holder, node_id)| Unattended::new(Arc::clone(self).fence(holder, node_id, term));
-                    join_all(silent.into_iter().map(fence)).await;
+                    // The entry that evicts the last holder ends this task, before its proposal is answered.
+                    let evict = |(holder, node_id)| Unattended::new(Arc::clone(self).evict(holder, node_id, term));
+                    join_all(silent.into_iter().map(evict)).await;
                     RETRY_PAUSE
                 }
                 None => RETRY_PAUSE,
@@ -232,14 +232,14 @@ impl ReadLeases {
         }
     }
 
-    async fn fence(
+    async fn evict(
         self: Arc<Self>,
         HolderRegistration { instance, at }: HolderRegistration,
         node_id: NodeId,
         term: u64,
     ) {
-        let body = CommandBody::from(ChangeReadLeases::Fence { instance, registered_at: Revision::new(at), term });
-        let proposed = timeout(FENCING_TIMEOUT, self.node.proposer.propose_here(rand::random(), body)).await;
+        let body = CommandBody::from(ChangeReadLeases::Evict { instance, registered_at: Revision::new(at), term });
+        let proposed = timeout(EVICTION_TIMEOUT, self.node.proposer.propose_here(rand::random(), body)).await;
         if matches!(proposed, Ok(Attempt::Applied(applied)) if applied.outcome.refusal().is_none()) {
             METRICS.local_reads.fenced.inc();
             log_warn!(

@@ -29,7 +29,7 @@ use crate::{Propose as _, ProposeError};
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 /// For how long a node must have kept up before its first lease.
 const FIRST_PROBATION: Duration = Duration::from_secs(1);
-/// The same after it was fenced. That delayed all writes, so it doubles if the node is fenced again within [`RELAPSE`].
+/// The same after it was evicted. That delayed all writes, so it doubles if the node is evicted again within [`RELAPSE`].
 const MIN_PROBATION: Duration = Duration::from_secs(5);
 const MAX_PROBATION: Duration = Duration::from_secs(40);
 /// A process registers no earlier after its start. Probation is kept in memory, and each crash of a holder delays all writes.
@@ -65,7 +65,7 @@ impl ReadLeases {
     /// second. For a node that is about to stop: otherwise, all writes would wait its lease out.
     pub async fn resign(&self) {
         *self.resigned_until.lock() = Some(monotonic() + RESIGNATION);
-        // If this fails, the leader fences the holder.
+        // If this fails, the leader evicts the holder.
         let _ = timeout(CALL_TIMEOUT, self.release()).await;
     }
 
@@ -141,7 +141,7 @@ impl ReadLeases {
         self.drop_lease();
     }
 
-    /// Registers and holds a lease, again after each fence.
+    /// Registers and holds a lease, again after each eviction.
     async fn hold_leases(&self) {
         let mut probation = FIRST_PROBATION;
         loop {
@@ -188,7 +188,7 @@ impl ReadLeases {
         }
     }
 
-    /// Registers `instance`, and renews its lease until the leader says that it is fenced. Returns whether it ever got one.
+    /// Registers `instance`, and renews its lease until the leader says that it is evicted. Returns whether it ever got one.
     async fn register_and_renew(&self, instance: u64) -> bool {
         let (node_id, process) = (self.node.peers.me().node_id, self.node.peers.process());
         let register = ChangeReadLeases::Register { instance, node_id, process };
@@ -214,7 +214,7 @@ impl ReadLeases {
                     }
                     sleep_until(next.into()).await;
                 }
-                Some(RenewalAnswer::Fenced) => return was_granted,
+                Some(RenewalAnswer::Evicted) => return was_granted,
                 // Without a leader the lease ends, but the registration stays: the next leader grants one at once.
                 Some(RenewalAnswer::NotNow) | None => sleep(RETRY_PAUSE).await,
             }
@@ -260,7 +260,7 @@ impl ReadLeases {
         self.holder.lock().release()
     }
 
-    /// Drops the lease, and says so in the log. After a lease's time, the leader has fenced the holder anyway.
+    /// Drops the lease, and says so in the log. After a lease's time, the leader has evicted the holder anyway.
     async fn release(&self) {
         let Some(instance) = self.drop_lease() else { return };
         let proposer = Arc::clone(&self.node.proposer);
@@ -289,7 +289,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_is_fenced_again_and_again_waits_longer_each_time() {
+    fn a_node_that_is_evicted_again_and_again_waits_longer_each_time() {
         let second = Duration::from_secs(1);
         let relapses = std::iter::successors(Some(FIRST_PROBATION), |last| Some(next_probation(*last, 3 * second)));
         assert_eq!(relapses.take(6).map(|probation| probation.as_secs()).collect::<Vec<_>>(), [1, 5, 10, 20, 40, 40]);

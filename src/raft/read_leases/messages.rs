@@ -25,5 +25,5 @@ pub(crate) enum RenewalAnswer {
     /// The node does not lead or could not confirm it, or the holder is behind. The holder may ask again.
     NotNow,
     /// The holder is not registered, or soon will not be.
-    Fenced,
+    Evicted,
 }

@@ -91,7 +91,7 @@ pub struct LocalReadStatus {
     pub lease_missing: Option<Duration>,
     /// How long its lease lasts without a renewal, if it has a usable one.
     pub lease_left: Option<Duration>,
-    /// The holders that writes wait for, by node. After a crash, a node's earlier process is listed until it is fenced.
+    /// The holders that writes wait for, by node. After a crash, a node's earlier process is listed until it is evicted.
     pub holders: Vec<HolderStatus>,
 }
 

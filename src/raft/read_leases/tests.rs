@@ -250,7 +250,7 @@ fn a_holder_whose_log_stalls_again_and_again_delays_writes_twice() {
 }
 
 #[test]
-fn a_node_with_a_stalled_log_learns_that_the_last_holder_is_fenced() {
+fn a_node_with_a_stalled_log_learns_that_the_last_holder_is_evicted() {
     run(async {
         let cluster = with_leases(&ONE_HOLDER).await;
         cluster.net.lose(|message| {
@@ -454,16 +454,16 @@ fn a_lease_is_usable_only_from_its_registration_on() {
 }
 
 #[test]
-fn a_new_leader_grants_nothing_to_a_holder_that_the_last_one_has_fenced() {
+fn a_new_leader_grants_nothing_to_a_holder_that_the_last_one_has_evicted() {
     needs(Mutant::ReadLeaseDespiteFence, || async {
         let cluster = with_leases(&ONE_HOLDER).await;
         let first = cluster.node(1);
         let (instance, holder) = first.read_leases().table().holders.clone().pop_first().unwrap();
         let term = first.leader.leads_in().unwrap();
-        let fence = ChangeReadLeases::Fence { instance, registered_at: holder.registered_at, term };
-        // The voters store the fence, and no leader learns that, so that nobody applies it.
+        let eviction = ChangeReadLeases::Evict { instance, registered_at: holder.registered_at, term };
+        // The voters store the eviction, and no leader learns that, so that nobody applies it.
         cluster.net.hold_replies(|message| is(message, MessageKind::Append));
-        first.proposer().propose(fence.into(), monotonic() + ms(50)).await.unwrap_err();
+        first.proposer().propose(eviction.into(), monotonic() + ms(50)).await.unwrap_err();
         cut_off(&cluster, 1);
         let leader = || [2, 3].into_iter().find(|id| cluster.node(*id).leader.leads());
         until("another leads", || leader().is_some()).await;
@@ -471,7 +471,7 @@ fn a_new_leader_grants_nothing_to_a_holder_that_the_last_one_has_fenced() {
         let leases = cluster.node(leader).read_leases();
         let answer = leases.grant(instance, leases.applied()).await;
         cluster.net.hold_replies(|_| false);
-        until("the fence is applied", || !leases.table().holders.contains_key(&instance)).await;
+        until("the eviction is applied", || !leases.table().holders.contains_key(&instance)).await;
         matches!(answer, RenewalAnswer::Granted { .. })
     });
 }

@@ -174,7 +174,7 @@ impl EnforcementService {
                     registered_at: point.registered_at.index(),
                     confirmed: state.confirmed,
                     lease_left_ms: u32::try_from(state.lease_left.as_millis()).unwrap_or(u32::MAX),
-                    fenced: point.fenced_at.is_some(),
+                    fenced: point.evicted_at.is_some(),
                     max_staleness_ms: table.max_staleness(instance).map_or(0, millis),
                     node: state.node.0,
                     shadow: in_shadow_mode.contains(&instance),

@@ -139,7 +139,8 @@ impl EnforcementService {
                     let feed = async {
                         sender.reserve().await?.send(following);
                         if is_lost {
-                            sender.reserve().await?.send(PointEvent::Fenced { reason: LOST.to_owned(), discard: true });
+                            let slot = sender.reserve().await?;
+                            slot.send(PointEvent::Evicted { reason: LOST.to_owned(), discard: true });
                         }
                         point_feed.run(&sender, read_context, schema, continues).await
                     };
@@ -455,7 +456,7 @@ impl PointFeed {
         if let Err(error) = require_live(&*self.views, self.call.store).map_err(as_rejection) {
             if error.code == ErrorCode::UnknownStore {
                 // Edges of earlier builds take the error alone for an outage, and may go on without a lease.
-                events.reserve().await?.send(PointEvent::Fenced { reason: error.message.clone(), discard: true });
+                events.reserve().await?.send(PointEvent::Evicted { reason: error.message.clone(), discard: true });
             }
             return Err(Some(error));
         }

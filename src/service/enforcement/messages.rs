@@ -92,7 +92,7 @@ pub enum PointEvent {
         clock: Option<TimestampMs>,
     },
     /// The registration has ended.
-    Fenced {
+    Evicted {
         reason: String,
         /// Whether the point must not answer from the state that it has, even without a lease.
         discard: bool,

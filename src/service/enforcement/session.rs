@@ -152,8 +152,8 @@ impl PointSession {
     }
 
     fn renewal_event(&mut self, number: u64, result: RenewalResult) -> Option<PointEvent> {
-        const FENCED: &str = "the enforcement point did not renew its lease in time, or was removed; register it \
-                                again";
+        const EVICTED: &str = "the enforcement point did not renew its lease in time, or was removed; register it \
+                               again";
         match result {
             RenewalResult::Granted => {
                 let views = self.backend.views().ok();
@@ -162,10 +162,10 @@ impl PointSession {
                 let clock = views.map(|views| views.time_bounds()).filter(|now| now.is_exact()).map(|now| now.earliest);
                 Some(PointEvent::Granted { number, fresh: self.applied_index_and_age(), ceiling, clock })
             }
-            RenewalResult::Fenced => {
+            RenewalResult::Evicted => {
                 self.was_evicted = true;
                 self.feed.connection.send_replace(None);
-                Some(PointEvent::Fenced { reason: FENCED.to_owned(), discard: false })
+                Some(PointEvent::Evicted { reason: EVICTED.to_owned(), discard: false })
             }
             RenewalResult::NotNow => None,
         }
@@ -264,7 +264,7 @@ impl PointSession {
         tokio::spawn(async move {
             tokio::time::sleep(PREDECESSOR_WAIT).await;
             if let Some(points) = points.upgrade() {
-                // If this fails, the leader fences the predecessor later.
+                // If this fails, the leader evicts the predecessor later.
                 let _ = points.remove_if_silent(store, instance, monotonic() + timeout).await;
             }
         });
@@ -312,7 +312,7 @@ async fn is_fresh_for_lease(views: &dyn ViewSource, store: StoreId, max_stalenes
 }
 
 /// The entry that registered this point, if another entry would change nothing. So a point that changes nodes need not
-/// wait until there is a leader. If it was fenced since, and this node does not know yet, the leader refuses its next
+/// wait until there is a leader. If it was evicted since, and this node does not know yet, the leader refuses its next
 /// renewal.
 fn existing_registration(
     table: &PointTable,
@@ -320,7 +320,7 @@ fn existing_registration(
     register: &RegisterPoint,
     max_staleness: Option<Duration>,
 ) -> Option<Revision> {
-    let record = table.get(register.instance).filter(|record| record.fenced_at.is_none())?;
+    let record = table.get(register.instance).filter(|record| record.evicted_at.is_none())?;
     let is_same = (record.store, &record.key, &record.questions) == (store, &register.key, &register.questions)
         && table.max_staleness(register.instance) == max_staleness;
     is_same.then_some(record.registered_at)

@@ -207,7 +207,7 @@ async fn a_point_discards_a_state_of_another_history() {
         let held = PointPosition { lineage: Lineage(LINEAGE), index, history_hash };
         let mut events = begin(&services, follow("document", Some(held))).await;
         let PointEvent::Following { continues, .. } = next(&mut events).await else { panic!("not the first") };
-        let discards = matches!(next(&mut events).await, PointEvent::Fenced { discard: true, .. });
+        let discards = matches!(next(&mut events).await, PointEvent::Evicted { discard: true, .. });
         assert_eq!((continues, discards), (!is_lost, is_lost), "{held:?}");
     }
 }

@@ -318,7 +318,7 @@ fn describe_points(change: &PointChange) -> Option<Value> {
             json!({ "action": "mode", "type": resource_type.as_str(), "mode": mode, "share": share })
         }
         PointChange::Forget { instance, .. } => json!({ "action": "remove", "point": format!("{instance:016x}") }),
-        PointChange::Register(_) | PointChange::RegisterUnawaited { .. } | PointChange::Fence { .. } => return None,
+        PointChange::Register(_) | PointChange::RegisterUnawaited { .. } | PointChange::Evict { .. } => return None,
     })
 }
 

@@ -1,5 +1,6 @@
 //! Keeps the replicated table of enforcement points ("points": processes, such as edges, that answer checks under a
-//! lease, and that writes can wait for). A point is *fenced* once a log entry records that its lease has expired.
+//! lease, and that writes can wait for). A point is *evicted* (users see `fenced`) once a log entry records that its
+//! lease has expired.
 //!
 //! The points of all stores are one metadata record, replaced when a point is added or removed. Another record has the
 //! points that no write waits for. The log does not hold the leases.
@@ -37,8 +38,8 @@ pub struct PointRecord {
     pub key: String,
     /// The entry that registered it: it answers from no earlier state.
     pub registered_at: Revision,
-    /// The entry that fenced it: no write waits for it any more.
-    pub fenced_at: Option<Revision>,
+    /// The entry that evicted it: no write waits for it any more.
+    pub evicted_at: Option<Revision>,
 }
 
 /// The enforcement points, by the instance number that their processes chose.
@@ -54,7 +55,7 @@ pub struct PointTable {
 }
 
 impl PointTable {
-    /// The points of `store`, including fenced ones.
+    /// The points of `store`, including evicted ones.
     pub fn of(&self, store: StoreId) -> impl Iterator<Item = (u64, &Arc<PointRecord>)> {
         self.by_instance
             .iter()
@@ -85,7 +86,7 @@ impl PointTable {
 
     /// Whether the point is registered, and by this entry.
     pub fn is_registered(&self, instance: u64, at: Revision) -> bool {
-        self.get(instance).is_some_and(|point| point.fenced_at.is_none() && point.registered_at == at)
+        self.get(instance).is_some_and(|point| point.evicted_at.is_none() && point.registered_at == at)
     }
 
     /// All points that writes wait for.
@@ -95,7 +96,7 @@ impl PointTable {
 
     /// All points that may still allow something, according to the log.
     pub fn registered(&self) -> impl Iterator<Item = (PointRegistration, &PointRecord)> {
-        let registered = self.by_instance.iter().filter(|(_, point)| point.fenced_at.is_none());
+        let registered = self.by_instance.iter().filter(|(_, point)| point.evicted_at.is_none());
         registered.map(|(instance, point)| {
             let lease = Duration::from_millis(point.lease_ms.into());
             (PointRegistration { instance: *instance, at: point.registered_at.index(), lease }, &**point)
@@ -124,7 +125,7 @@ impl PointTable {
         batch.put_meta(MetaKey::UnawaitedPoints, &codec::encode(&self.unawaited))
     }
 
-    /// Makes room for one more point of a key: fenced points are removed first, the oldest before the others.
+    /// Makes room for one more point of a key: evicted points are removed first, the oldest before the others.
     fn make_room(&mut self, register: &RegisterPoint) -> Result<(), Refusal> {
         let of_key = self.registered().filter(|(_, point)| point.key == register.key).count();
         if of_key >= register.max_points_of_key as usize {
@@ -133,8 +134,8 @@ impl PointTable {
         if self.by_instance.len() < limits::POINTS {
             return Ok(());
         }
-        let fenced = self.by_instance.iter().filter_map(|(instance, point)| Some((point.fenced_at?, *instance)));
-        let Some((_, oldest)) = fenced.min() else {
+        let evicted = self.by_instance.iter().filter_map(|(instance, point)| Some((point.evicted_at?, *instance)));
+        let Some((_, oldest)) = evicted.min() else {
             return Err(Refusal::TooManyPoints { limit: limits::POINTS as u64 });
         };
         self.by_instance.remove(&oldest);
@@ -142,7 +143,7 @@ impl PointTable {
     }
 }
 
-/// Registers, fences or removes a point, or sets a mode.
+/// Registers, evicts or removes a point, or sets a mode.
 pub(super) fn change<B: StateBatch>(
     batch: &mut B,
     table: &mut Arc<PointTable>,
@@ -161,13 +162,13 @@ pub(super) fn change<B: StateBatch>(
                 Err(refusal) => return Ok(Outcome::Refused(refusal)),
             }
         }
-        PointChange::Fence { term, .. } if *term != context.term => return Ok(Outcome::Refused(Refusal::TermPassed)),
-        PointChange::Fence { instance, registered_at, .. } => {
+        PointChange::Evict { term, .. } if *term != context.term => return Ok(Outcome::Refused(Refusal::TermPassed)),
+        PointChange::Evict { instance, registered_at, .. } => {
             let known = table.registration(*store, *instance, *registered_at);
-            let known = known.filter(|point| point.fenced_at.is_none());
+            let known = known.filter(|point| point.evicted_at.is_none());
             if let Some(known) = known {
-                let fenced = PointRecord { fenced_at: Some(context.at), ..PointRecord::clone(known) };
-                Arc::make_mut(table).by_instance.insert(*instance, Arc::new(fenced));
+                let evicted = PointRecord { evicted_at: Some(context.at), ..PointRecord::clone(known) };
+                Arc::make_mut(table).by_instance.insert(*instance, Arc::new(evicted));
             }
             Outcome::Done
         }
@@ -220,7 +221,7 @@ fn begin(
     register: &RegisterPoint,
     max_staleness_ms: Option<u64>,
 ) -> Result<Revision, Refusal> {
-    if let Some(known) = table.get(register.instance).filter(|point| point.fenced_at.is_none()) {
+    if let Some(known) = table.get(register.instance).filter(|point| point.evicted_at.is_none()) {
         let is_same = known.store == store && known.key == register.key;
         let registered_at = known.registered_at;
         // A point that registered below the level with unawaited points reports its maximum staleness as soon as it
@@ -246,7 +247,7 @@ fn begin(
         lease_ms: register.lease_ms,
         key: register.key.clone(),
         registered_at: at,
-        fenced_at: None,
+        evicted_at: None,
     };
     next.by_instance.insert(register.instance, Arc::new(point));
     match max_staleness_ms {

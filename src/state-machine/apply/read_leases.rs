@@ -1,7 +1,7 @@
 //! Keeps the replicated table of read leases: the regions with local reads, and the *holders* (nodes that may have a
 //! lease to answer linearizable reads without asking the leader). The table is one metadata record.
 //!
-//! Invariant: a holder leaves the table only when it releases its lease, or when the leader *fences* it (records that
+//! Invariant: a holder leaves the table only when it releases its lease, or when the leader *evicts* it (records that
 //! the lease has ended). Removing its region or its membership is not enough: the holder may not have heard of either,
 //! and writes must wait for it as long as it may have a lease.
 
@@ -89,7 +89,7 @@ pub(super) fn change<B: StateBatch>(
         ChangeReadLeases::Release { instance } => {
             next.holders.remove(&instance);
         }
-        ChangeReadLeases::Fence { instance, registered_at, term } => {
+        ChangeReadLeases::Evict { instance, registered_at, term } => {
             if term != context.term {
                 return Ok(Outcome::Refused(Refusal::TermPassed));
             }

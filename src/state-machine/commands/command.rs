@@ -90,7 +90,7 @@ pub enum CommandBody {
     SetShadow(SetShadow),
     /// Change the schema versions that a store has beside the active one.
     ChangeReleases(ChangeReleases),
-    /// Register, fence or remove an enforcement point, or set a mode.
+    /// Register, evict or remove an enforcement point, or set a mode.
     ChangePoints(ChangePoints),
     /// Apply rows of a source, with the relationships that they give.
     Ingest(Ingest),

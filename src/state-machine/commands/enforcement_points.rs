@@ -1,5 +1,5 @@
 //! The commands about enforcement points ("points": processes, such as edges, that answer checks under a lease). A
-//! command registers a point, fences it (records that its lease has expired), removes it, or sets the mode of
+//! command registers a point, evicts it (records that its lease has expired), removes it, or sets the mode of
 //! decisions.
 
 use quorate_core::model::{PointName, Revision, StoreId, TypeEnforcementMode, TypeName};
@@ -19,9 +19,9 @@ pub struct ChangePoints {
 pub enum PointChange {
     /// Registers a point: from now on writes wait for it. A registered point stays as it is.
     Register(RegisterPoint),
-    /// Fences a point that was silent for longer than its lease: it can allow nothing, and no write waits for it, until
+    /// Evicts a point that was silent for longer than its lease: it can allow nothing, and no write waits for it, until
     /// it is registered again.
-    Fence {
+    Evict {
         /// The instance number of the point.
         instance: u64,
         /// The entry that registered it. The point may have registered again since, by another entry.
@@ -30,7 +30,7 @@ pub enum PointChange {
         /// this in another term.
         term: u64,
     },
-    /// Removes a point that allows nothing any more: it said so, or it was fenced.
+    /// Removes a point that allows nothing any more: it said so, or it was evicted.
     Forget {
         /// The instance number of the point.
         instance: u64,
@@ -69,7 +69,7 @@ pub struct RegisterPoint {
     pub max_points_of_key: u32,
 }
 
-/// Why a point is not registered, or not fenced.
+/// Why a point is not registered, or not evicted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PointRefusal {
     /// The limit on enforcement points is reached.

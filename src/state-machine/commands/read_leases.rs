@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// A change to the regions with local reads, or to the holders of read leases. Variants are appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChangeReadLeases {
-    /// Replaces the regions. Holders elsewhere stay registered until they have released their leases, or are fenced.
+    /// Replaces the regions. Holders elsewhere stay registered until they have released their leases, or are evicted.
     SetRegions {
         /// The regions whose nodes hold leases; empty for none.
         regions: BTreeSet<LocalityName>,
@@ -27,8 +27,8 @@ pub enum ChangeReadLeases {
         /// The holder.
         instance: u64,
     },
-    /// Fences a holder whose lease was waited out.
-    Fence {
+    /// Evicts a holder whose lease was waited out.
+    Evict {
         /// The holder.
         instance: u64,
         registered_at: Revision,

@@ -28,7 +28,7 @@ enum Hazard {
     SlowChecks,
     /// The machine of a point sleeps.
     Sleep,
-    /// A leader does not know that it was replaced, and the entry that fences a point is under way for any time.
+    /// A leader does not know that it was replaced, and the entry that evicts a point is under way for any time.
     DeposedLeader,
     /// A node tells a point of a registration that has ended.
     LaggingNode,
@@ -40,8 +40,8 @@ enum Hazard {
     PartialScope,
     /// Nobody waits for the revocation, so only the ceiling bounds a stale answer.
     Unawaited,
-    /// The first point does not register again once it was fenced.
-    FirstStaysFenced,
+    /// The first point does not register again once it was evicted.
+    FirstStaysEvicted,
     /// The first point never gets the revocation.
     FirstIsDeaf,
 }
@@ -153,26 +153,26 @@ fn no_point_that_moves_allows_what_was_revoked() {
 
 #[test]
 fn nothing_revoked_is_allowed_below_a_relay_that_moves() {
-    assert_eq!(counterexample(moving_relay(0, &[Hazard::FirstStaysFenced]), None), None);
+    assert_eq!(counterexample(moving_relay(0, &[Hazard::FirstStaysEvicted]), None), None);
 }
 
 #[test]
 fn nothing_revoked_is_allowed_below_a_relay_that_moves_while_the_other_is_deaf() {
-    assert_eq!(counterexample(moving_relay(1, &[Hazard::FirstStaysFenced, Hazard::FirstIsDeaf]), None), None);
+    assert_eq!(counterexample(moving_relay(1, &[Hazard::FirstStaysEvicted, Hazard::FirstIsDeaf]), None), None);
 }
 
 #[test]
 fn nothing_revoked_is_allowed_below_a_relay_that_moves_to_a_lagging_node() {
-    assert_eq!(counterexample(moving_relay(0, &[Hazard::FirstStaysFenced, Hazard::LaggingNode]), None), None);
+    assert_eq!(counterexample(moving_relay(0, &[Hazard::FirstStaysEvicted, Hazard::LaggingNode]), None), None);
 }
 
 #[test]
 fn nothing_revoked_is_allowed_below_a_relay_that_moves_under_two_leaders() {
-    assert_eq!(counterexample(moving_relay(1, &[Hazard::FirstStaysFenced]), None), None);
+    assert_eq!(counterexample(moving_relay(1, &[Hazard::FirstStaysEvicted]), None), None);
 }
 
 #[test]
-fn nothing_revoked_is_allowed_below_a_relay_that_moves_while_the_other_is_fenced() {
+fn nothing_revoked_is_allowed_below_a_relay_that_moves_while_the_other_is_evicted() {
     assert_eq!(counterexample(moving_relay(0, &[]), None), None);
 }
 
@@ -192,7 +192,7 @@ fn each_rule_that_is_dropped_has_a_counterexample() {
         Mutant::EdgeWithoutCeiling => CEILING,
         Mutant::LeaseBeforeStart | Mutant::SuccessorFromACopy => DIRECTORIES,
         Mutant::RelayConfirmsAlone | Mutant::LeaseOutlastsRelay | Mutant::LeasesEndWithRelay => RELAY,
-        Mutant::RelayForgetsFollowers => moving_relay(0, &[Hazard::FirstStaysFenced]),
+        Mutant::RelayForgetsFollowers => moving_relay(0, &[Hazard::FirstStaysEvicted]),
         other => panic!("{other:?} has no scenario"),
     };
     let rules = Mutant::BARRIER.iter().copied();

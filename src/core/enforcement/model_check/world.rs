@@ -1,6 +1,6 @@
 //! The state (`World`) and the transitions (`Step`) for model-checking the leases of enforcement points, such as edges.
 //! A request and its answer are one step, unless the scenario delays them; a lost message is a step that is not taken.
-//! To *fence* a point is to end its registration once its lease has expired; the *ceiling* is its maximum staleness.
+//! To *evict* a point is to end its registration once its lease has expired; the *ceiling* is its maximum staleness.
 //!
 //! A lease lasts for one tick. The holder of a lease has a slow clock, and the process that waits for its end a fast
 //! one; a relay (a point that serves other points) has both.
@@ -46,10 +46,10 @@ pub(super) enum Step {
     Elect,
     /// The same node leads in a new term.
     Reelect,
-    /// The leader finds the point silent, and proposes to fence it.
-    ProposeFence(usize),
+    /// The leader finds the point silent, and proposes to evict it.
+    ProposeEviction(usize),
     /// That entry is committed.
-    Fence,
+    Evict,
     /// The point gets the revocation.
     Deliver(usize),
     /// Its node reads the revocation, and reports for it.
@@ -106,9 +106,9 @@ struct Leader {
     leases: LeaseTable,
 }
 
-/// An entry that fences a point, and is not committed yet.
+/// An entry that evicts a point, and is not committed yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-struct Fencing {
+struct Eviction {
     point: usize,
     registered_at: u64,
     term: u64,
@@ -119,7 +119,7 @@ struct Fencing {
 pub(super) struct World {
     leader: Leader,
     deposed: Option<Leader>,
-    fencing: Option<Fencing>,
+    eviction: Option<Eviction>,
     points: Vec<Point>,
     /// Whether the points hold what is revoked. If not, they ask a node about it.
     is_in_scope: bool,
@@ -188,9 +188,9 @@ impl Point {
         self.image.renewal = None;
     }
 
-    fn fenced(&mut self) {
-        self.image.run(|point, _| point.fenced());
-        self.relay.fenced(NOW);
+    fn evicted(&mut self) {
+        self.image.run(|point, _| point.evicted());
+        self.relay.evicted(NOW);
         self.registered_at = None;
     }
 
@@ -248,7 +248,7 @@ impl World {
         let world = Self {
             leader,
             deposed: None,
-            fencing: None,
+            eviction: None,
             points,
             is_in_scope: true,
             since_revocation: 0,
@@ -278,9 +278,12 @@ impl World {
         add(!is_revoked, Step::Revoke);
         add(may_elect, Step::Elect);
         add(may_elect && scenario.has(Hazard::DeposedLeader), Step::Reelect);
-        add(self.fencing.is_some(), Step::Fence);
+        add(self.eviction.is_some(), Step::Evict);
         for (position, point) in self.points.iter().enumerate() {
-            add(is_revoked && self.fencing.is_none() && self.leader.is_silent(position), Step::ProposeFence(position));
+            add(
+                is_revoked && self.eviction.is_none() && self.leader.is_silent(position),
+                Step::ProposeEviction(position),
+            );
             add(point.phase == Phase::Unstarted, Step::Restart(position));
             add(point.phase == Phase::Unstarted, Step::StartCopy(position));
             add(is_revoked && scenario.has(Hazard::PartialScope), Step::ReadFor(position));
@@ -305,7 +308,7 @@ impl World {
             // A lagging node takes the first registration for valid, which matters only once that has ended.
             let may_lag = scenario.has(Hazard::LaggingNode) && self.leader.registered[position] != Some(REGISTERED);
             let is_cut_off = position == 0 && scenario.has(Hazard::FirstIsDeaf);
-            let may_register = position > 0 || !scenario.has(Hazard::FirstStaysFenced);
+            let may_register = position > 0 || !scenario.has(Hazard::FirstStaysEvicted);
             let may_turn_to_node =
                 scenario.upstreams[position].contains(&Upstream::Cluster) && !(is_registered && is_at_node);
             add(point.image.newest < index_above && !is_cut_off, Step::Deliver(position));
@@ -347,15 +350,15 @@ impl World {
                 self.leader.term += 1;
                 self.leader.follow();
             }
-            Step::ProposeFence(point) => {
+            Step::ProposeEviction(point) => {
                 let registered_at = self.leader.registered[point]?;
-                self.leader.leases.fence(point as u64, registered_at);
-                self.fencing = Some(Fencing { point, registered_at, term: self.leader.term });
+                self.leader.leases.evict(point as u64, registered_at);
+                self.eviction = Some(Eviction { point, registered_at, term: self.leader.term });
                 if !scenario.has(Hazard::DeposedLeader) {
-                    self.fence();
+                    self.evict();
                 }
             }
-            Step::Fence => self.fence(),
+            Step::Evict => self.evict(),
             Step::Deliver(point) => self.points[point].image.run(|point, _| point.advance(REVOKED)),
             Step::ReadFor(point) => {
                 let delivery = &mut self.points[point].delivery;
@@ -409,9 +412,9 @@ impl World {
         }
     }
 
-    /// Applies the entry that fences a point.
-    fn fence(&mut self) {
-        if let Some(Fencing { point, registered_at, term }) = self.fencing.take()
+    /// Applies the entry that evicts a point.
+    fn evict(&mut self) {
+        if let Some(Eviction { point, registered_at, term }) = self.eviction.take()
             && (term == self.leader.term || Mutant::PointGivenUpLate.is_on())
             && self.leader.registered[point] == Some(registered_at)
         {
@@ -465,7 +468,7 @@ impl World {
         let instance = position as u64;
         let at = self.points[position].registered_at?;
         let upstream = self.points[position].upstream;
-        let (grant, is_fenced) = match upstream {
+        let (grant, is_evicted) = match upstream {
             // No majority confirms a deposed leader.
             Upstream::Cluster if is_at_deposed => {
                 (self.deposed.as_mut()?.leases.grant(instance, at, NOW, None).then_some(LEASE), false)
@@ -484,7 +487,7 @@ impl World {
         point.image.renewal = None;
         point.grant = grant;
         if grant.is_none() {
-            return is_fenced.then(|| point.fenced());
+            return is_evicted.then(|| point.evicted());
         }
         point.image.run(|point, _| point.renew(NOW));
         if !scenario.has(Hazard::SlowGrants) {

@@ -1,9 +1,9 @@
 //! The leader's side of read leases, which let a node (the *holder*) answer linearizable reads locally. Records each
-//! holder's applied index, grants leases, and finds the silent holders to *fence* (unregister after their lease has
+//! holder's applied index, grants leases, and finds the silent holders to *evict* (unregister after their lease has
 //! ended). A lease has a *floor*: the index that the holder must apply before it uses the lease.
 //!
 //! Holders are kept in a [`LeaseTable`] of their own. A silent holder keeps the *stable index* (the index that all
-//! holders have applied) from advancing until the log entry that fences it is applied; that entry is valid only in the
+//! holders have applied) from advancing until the log entry that evicts it is applied; that entry is valid only in the
 //! term in which its lease was waited out.
 
 use std::time::Duration;
@@ -36,8 +36,8 @@ pub enum LeaseRefusal {
     NotConfirmed,
     /// The holder lacks an entry for which writes have waited long enough.
     Behind,
-    /// The holder is not registered, or is being fenced.
-    Fenced,
+    /// The holder is not registered, or is being evicted.
+    Evicted,
 }
 
 /// What a leader knows of the holders in one term. Each `now` is the time since some fixed moment, by its monotonic clock.
@@ -89,7 +89,7 @@ impl LeaseGrantor {
     /// floor: `committed`, the commit index of the confirmation, unless the holder's registration was committed after that.
     ///
     /// `is_confirmed` says that a majority has confirmed this leader, in this term, after the request arrived. The holders must
-    /// have been read from a state with all entries of earlier terms, which may have fenced this one.
+    /// have been read from a state with all entries of earlier terms, which may have evicted this one.
     pub fn grant(
         &mut self,
         instance: u64,
@@ -102,7 +102,7 @@ impl LeaseGrantor {
         if !is_confirmed {
             return Err(LeaseRefusal::NotConfirmed);
         }
-        let holder = self.holder(instance).ok_or(LeaseRefusal::Fenced)?;
+        let holder = self.holder(instance).ok_or(LeaseRefusal::Evicted)?;
         if self.reported(holder) < due {
             return Err(LeaseRefusal::Behind);
         }
@@ -110,7 +110,7 @@ impl LeaseGrantor {
         if self.leases.grant(instance, holder.at, arrived, Some(arrived)) {
             Ok(floor)
         } else {
-            Err(LeaseRefusal::Fenced)
+            Err(LeaseRefusal::Evicted)
         }
     }
 
@@ -129,12 +129,12 @@ impl LeaseGrantor {
         self.holders.iter().map(|holder| self.patience(*holder, now)).min()
     }
 
-    /// The holders whose leases have certainly ended. They get no other in this term, and are to be fenced in the log.
-    pub fn fence_silent(&mut self, now: Duration) -> Vec<HolderRegistration> {
+    /// The holders whose leases have certainly ended. They get no other in this term, and are to be evicted in the log.
+    pub fn evict_silent(&mut self, now: Duration) -> Vec<HolderRegistration> {
         let silent: Vec<_> =
             self.holders.iter().copied().filter(|holder| self.patience(*holder, now).is_zero()).collect();
         for holder in &silent {
-            self.leases.fence(holder.instance, holder.at);
+            self.leases.evict(holder.instance, holder.at);
         }
         silent
     }

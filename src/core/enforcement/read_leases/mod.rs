@@ -9,7 +9,7 @@
 //! index that was stable when it began. So nothing may be shown as done before it is stable, by a write or by a read.
 //!
 //! - A holder is registered in the log before it gets a lease, and stays registered until it has dropped the lease, or until a
-//!   leader has waited the lease out and *fenced* (unregistered) the holder. A holder answers from no state before its
+//!   leader has waited the lease out and *evicted* (unregistered) the holder. A holder answers from no state before its
 //!   registration.
 //! - So [`stable_index`] follows from the log and from what holders have reported. It needs no clock and no leadership, and
 //!   what was stable stays so.

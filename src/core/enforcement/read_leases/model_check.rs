@@ -21,7 +21,7 @@ const MAX_STEPS: usize = 3_000_000;
 const SAFE: &str = "no read misses what was shown";
 const LOCAL: &str = "the write waits for a holder with a lease";
 const REPORTED: &str = "the write is shown while a holder has a lease";
-const FENCED: &str = "the write is shown while a fenced holder lacks it";
+const EVICTED: &str = "the write is shown while an evicted holder lacks it";
 
 const NOW: Duration = Duration::from_secs(20);
 const CLOCKS: ClockReading = ClockReading { monotonic: NOW, time_of_day: NOW };
@@ -43,13 +43,13 @@ enum Hazard {
     Freeze,
     /// A holder crashes, and starts again from an earlier state.
     Crash,
-    /// A registration is committed some time after it was proposed, and a new leader applies a fence of the last one some time
+    /// A registration is committed some time after it was proposed, and a new leader applies an eviction of the last one some time
     /// after its election.
     SlowLog,
     /// A flaw of apply: switching off forgets the holders.
     SwitchForgetsHolders,
-    /// A flaw of apply: a fence is valid in any term.
-    FenceInAnyTerm,
+    /// A flaw of apply: an eviction is valid in any term.
+    EvictionInAnyTerm,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -105,13 +105,13 @@ enum Step {
     /// The log forgets this instance, which no process has any more.
     Forget(usize),
     Crash(usize),
-    /// The leader finds a holder silent, and proposes to fence it.
-    ProposeFence,
+    /// The leader finds a holder silent, and proposes to evict it.
+    ProposeEviction,
     /// That entry is committed.
-    Fence,
+    Evict,
     /// Another node leads, and has that entry in its log.
-    ElectWithFence,
-    ApplyFence,
+    ElectWithEviction,
+    ApplyEviction,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -191,10 +191,10 @@ struct World {
     registrations: usize,
     /// The instance whose registration is not committed yet.
     enrolling: Option<usize>,
-    /// The instance that an entry of an earlier term fences, which the leader has not applied yet.
-    inherited_fence: Option<u64>,
-    /// A fence that is not committed yet, with its term.
-    fencing: Option<(HolderRegistration, u64)>,
+    /// The instance that an entry of an earlier term evicts, which the leader has not applied yet.
+    inherited_eviction: Option<u64>,
+    /// An eviction that is not committed yet, with its term.
+    eviction: Option<(HolderRegistration, u64)>,
     /// Whether an answer has shown the write.
     is_shown: bool,
 }
@@ -215,8 +215,8 @@ impl World {
             is_on: false,
             registrations: 0,
             enrolling: None,
-            inherited_fence: None,
-            fencing: None,
+            inherited_eviction: None,
+            eviction: None,
             is_shown: false,
         }
     }
@@ -242,11 +242,11 @@ impl World {
                 self.answer(applied, stable);
             }
         }
-        // Its times only say when it would fence, and it can commit nothing.
+        // Its times only say when it would evict, and it can commit nothing.
         if let Some(deposed) = &mut self.deposed {
             deposed.grantor.age(NOW, NOW);
         }
-        self.fencing.take_if(|(holder, _)| self.leader.state.registered[slot(holder.instance)].is_none());
+        self.eviction.take_if(|(holder, _)| self.leader.state.registered[slot(holder.instance)].is_none());
     }
 
     /// Whether a process lacks the write, or may come to lack it and get a lease.
@@ -290,7 +290,7 @@ impl World {
                 }
             }
             Step::Write => {
-                only_if(self.inherited_fence.is_none())?;
+                only_if(self.inherited_eviction.is_none())?;
                 self.commit(|state| state.index = WRITTEN);
             }
             Step::Elect | Step::Reelect => {
@@ -348,7 +348,7 @@ impl World {
                 request.floor = Some(self.leader.state.index);
             }
             Step::Decide(at) => {
-                only_if(self.inherited_fence.is_none() || Mutant::ReadLeaseDespiteFence.is_on())?;
+                only_if(self.inherited_eviction.is_none() || Mutant::ReadLeaseDespiteFence.is_on())?;
                 let request = self.processes[at].request.as_mut().filter(|request| !request.is_granted)?;
                 let deposed = self.deposed.as_mut().filter(|deposed| deposed.term == request.term);
                 let leader = deposed.unwrap_or(&mut self.leader);
@@ -372,20 +372,22 @@ impl World {
                 self.commit(|state| state.registered[instance] = None);
             }
             Step::Crash(at) => self.processes[at] = Process::new(),
-            Step::ProposeFence => self.fencing = Some((self.leader.grantor.fence_silent(NOW).pop()?, self.leader.term)),
-            Step::Fence => {
-                let (holder, term) = self.fencing.take()?;
-                if term == self.leader.term || scenario.has(Hazard::FenceInAnyTerm) {
+            Step::ProposeEviction => {
+                self.eviction = Some((self.leader.grantor.evict_silent(NOW).pop()?, self.leader.term))
+            }
+            Step::Evict => {
+                let (holder, term) = self.eviction.take()?;
+                if term == self.leader.term || scenario.has(Hazard::EvictionInAnyTerm) {
                     self.commit(|state| state.registered[slot(holder.instance)] = None);
                 }
             }
-            Step::ElectWithFence => {
-                let (holder, _) = self.fencing.take().filter(|(_, term)| *term == self.leader.term)?;
-                self.inherited_fence = Some(holder.instance);
+            Step::ElectWithEviction => {
+                let (holder, _) = self.eviction.take().filter(|(_, term)| *term == self.leader.term)?;
+                self.inherited_eviction = Some(holder.instance);
                 self.take(scenario, Step::Elect)?;
             }
-            Step::ApplyFence => {
-                let instance = self.inherited_fence.take()?;
+            Step::ApplyEviction => {
+                let instance = self.inherited_eviction.take()?;
                 self.commit(|state| state.registered[slot(instance)] = None);
             }
         }
@@ -435,12 +437,12 @@ impl Model for Protocol {
             S::Elect,
             S::Reelect,
             S::DeposedApplies,
-            S::ProposeFence,
-            S::Fence,
+            S::ProposeEviction,
+            S::Evict,
         ]);
         steps.extend(self.scenario.has(Hazard::Freeze).then_some(S::Freeze));
         if self.scenario.has(Hazard::SlowLog) {
-            steps.extend([S::Enroll, S::ElectWithFence, S::ApplyFence]);
+            steps.extend([S::Enroll, S::ElectWithEviction, S::ApplyEviction]);
         }
         let leaders = [Node::Leader, Node::Deposed];
         for at in 0..self.scenario.processes {
@@ -471,7 +473,7 @@ impl Model for Protocol {
                     && world.processes.iter().any(Process::reads_locally)
             }),
             Property::<Self>::sometimes(REPORTED, |_, world| world.after_showing(WRITTEN, Process::reads_locally)),
-            Property::<Self>::sometimes(FENCED, |_, world| {
+            Property::<Self>::sometimes(EVICTED, |_, world| {
                 world.leader.state.holders().next().is_none()
                     && world.after_showing(BEFORE, |process| process.holder.instance().is_some())
             }),
@@ -486,7 +488,7 @@ fn counterexample(scenario: Scenario, dropped: Option<Mutant>) -> Option<Vec<Ste
     println!("without {dropped:?}: {} states, {} steps: {found:?}", search.unique_state_count(), search.state_count());
     if found.is_none() {
         assert!(search.state_count() < MAX_STEPS, "the search of {scenario:?} was not complete");
-        for reached in [LOCAL, REPORTED, FENCED].into_iter().filter(|_| dropped.is_none()) {
+        for reached in [LOCAL, REPORTED, EVICTED].into_iter().filter(|_| dropped.is_none()) {
             assert!(search.discovery(reached).is_some(), "in {scenario:?}, it never happens that {reached}");
         }
     }
@@ -523,8 +525,8 @@ fn each_rule_that_is_dropped_has_a_counterexample() {
 }
 
 #[test]
-fn holders_must_outlast_the_switch_and_fences_must_end_with_their_term() {
-    for hazards in [&[Hazard::SwitchForgetsHolders], &[Hazard::FenceInAnyTerm]] {
+fn holders_must_outlast_the_switch_and_evictions_must_end_with_their_term() {
+    for hazards in [&[Hazard::SwitchForgetsHolders], &[Hazard::EvictionInAnyTerm]] {
         assert!(counterexample(Scenario { hazards, ..LEADERS }, None).is_some(), "{hazards:?}");
     }
 }

@@ -53,9 +53,9 @@ fn a_holder_counts_until_it_is_out_of_the_log() {
     assert_eq!(grantor.grant(1, ms(1_000), true, 20, 9), Ok(20));
     assert_eq!(grantor.grant(1, ms(1_000), true, 4, 9), Ok(5), "it was registered during the round");
     assert_eq!(grantor.grant(2, ms(1_000), true, 20, 9), Err(LeaseRefusal::Behind));
-    assert_eq!((grantor.fence_silent(ms(3_089)), grantor.next_expiry(ms(3_089))), (vec![], Some(ms(1))));
-    assert_eq!(grantor.fence_silent(ms(3_090)), [two]);
-    assert_eq!((grantor.grant(2, ms(3_090), true, 20, 0), grantor.stable(20)), (Err(LeaseRefusal::Fenced), 8));
+    assert_eq!((grantor.evict_silent(ms(3_089)), grantor.next_expiry(ms(3_089))), (vec![], Some(ms(1))));
+    assert_eq!(grantor.evict_silent(ms(3_090)), [two]);
+    assert_eq!((grantor.grant(2, ms(3_090), true, 20, 0), grantor.stable(20)), (Err(LeaseRefusal::Evicted), 8));
     grantor.follow(2, [one], ms(3_100));
     assert_eq!((grantor.stable(20), grantor.next_expiry(ms(3_100))), (20, Some(ms(990))));
     grantor.follow(3, [one], ms(9_000));

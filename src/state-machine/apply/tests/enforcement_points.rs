@@ -1,5 +1,5 @@
 //! Tests the table of enforcement points (processes, such as edges, that writes wait for): a point is registered once,
-//! is fenced (its lease is recorded as expired) only in the right Raft term, and is removed with its store.
+//! is evicted (its lease is recorded as expired) only in the right Raft term, and is removed with its store.
 
 use quorate_core::model::{EnforcementMode, PointName, RolloutShare, TypeEnforcementMode};
 
@@ -33,7 +33,7 @@ pub(super) fn any(store: StoreId, instance: u64, kind: u8) -> CommandBody {
         store,
         match kind {
             0 => PointChange::Register(RegisterPoint { successor_of, ..register(instance, "edge") }),
-            1 => PointChange::Fence { instance, registered_at, term: 1 },
+            1 => PointChange::Evict { instance, registered_at, term: 1 },
             2 => set_mode("document", Some(EnforcementMode::Shadow)),
             3 => unawaited(instance, 60_000),
             _ => PointChange::Forget { instance, registered_at },
@@ -74,9 +74,9 @@ fn a_point_is_waited_for_until_it_is_given_up_or_its_store_is_gone() {
     let second = StoreId::new(2);
     let begin = |store, instance| change(store, PointChange::Register(register(instance, "edge")));
     let refused = |refusal| Outcome::Refused(refusal);
-    let fence = |registered_at, term| {
+    let evict = |registered_at, term| {
         let registered_at = Revision::new(registered_at);
-        change(first, PointChange::Fence { instance: 7, registered_at, term })
+        change(first, PointChange::Evict { instance: 7, registered_at, term })
     };
     let forget = |store, registered_at| {
         change(store, PointChange::Forget { instance: 7, registered_at: Revision::new(registered_at) })
@@ -89,10 +89,10 @@ fn a_point_is_waited_for_until_it_is_given_up_or_its_store_is_gone() {
         (begin(second, 8), registered(5)),
         (begin(first, 7), registered(4)),
         (begin(second, 7), refused(Refusal::PointTaken)),
-        (fence(4, 9), refused(Refusal::TermPassed)),
-        (fence(4, 1), Outcome::Done),
+        (evict(4, 9), refused(Refusal::TermPassed)),
+        (evict(4, 1), Outcome::Done),
         (begin(first, 7), registered(10)),
-        (fence(4, 1), Outcome::Done),
+        (evict(4, 1), Outcome::Done),
         (forget(first, 4), Outcome::Done),
         (forget(second, 10), Outcome::Done),
         (remove(1), Outcome::Done),

@@ -1,5 +1,5 @@
 //! Tests the table of read lease holders: which nodes may register, and that a holder is removed only by its own
-//! release, or by a fence (the leader's record that the lease has ended) of the right Raft term.
+//! release, or by an eviction (the leader's record that the lease has ended) of the right Raft term.
 
 use super::feature_level::{members, set_locality};
 use super::*;
@@ -13,8 +13,8 @@ fn register(instance: u64, node_id: u64) -> CommandBody {
     ChangeReadLeases::Register { instance, node_id: NodeId(node_id), process: 9 }.into()
 }
 
-fn fence(instance: u64, registered_at: u64, term: u64) -> CommandBody {
-    ChangeReadLeases::Fence { instance, registered_at: Revision::new(registered_at), term }.into()
+fn evict(instance: u64, registered_at: u64, term: u64) -> CommandBody {
+    ChangeReadLeases::Evict { instance, registered_at: Revision::new(registered_at), term }.into()
 }
 
 /// Three members at `level`, of which the last two are far away.
@@ -37,9 +37,9 @@ fn a_holder_outlasts_its_region_its_membership_and_the_setting() {
         (members(13, &[1, 2]), Outcome::Done, &[20, 30]),
         (entry(14, register(31, 3)), refused(Refusal::MembersChanged), &[20, 30]),
         (entry(15, regions(&[])), Outcome::Done, &[20, 30]),
-        (entry(16, fence(30, 11, 7)), refused(Refusal::TermPassed), &[20, 30]),
-        (entry(17, fence(30, 9, 1)), Outcome::Done, &[20, 30]),
-        (entry(18, fence(30, 11, 1)), Outcome::Done, &[20]),
+        (entry(16, evict(30, 11, 7)), refused(Refusal::TermPassed), &[20, 30]),
+        (entry(17, evict(30, 9, 1)), Outcome::Done, &[20, 30]),
+        (entry(18, evict(30, 11, 1)), Outcome::Done, &[20]),
         (entry(19, ChangeReadLeases::Release { instance: 20 }.into()), Outcome::Done, &[]),
     ];
     let memory = Arc::new(MemoryStore::new());

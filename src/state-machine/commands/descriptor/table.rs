@@ -468,7 +468,7 @@ fn change_points(ChangePoints { store, change }: &ChangePoints) -> Descriptor<'_
     match change {
         PointChange::Register(_) => base,
         PointChange::RegisterUnawaited { .. } => Descriptor { level: FeatureLevel::UNAWAITED_POINTS, ..base },
-        PointChange::Fence { .. } => Descriptor { awaits_holders: false, ..base },
+        PointChange::Evict { .. } => Descriptor { awaits_holders: false, ..base },
         PointChange::Forget { .. } => Descriptor { trail: TrailRule::CommandOfOperator, ..base },
         PointChange::SetMode { .. } => {
             Descriptor { exemption: Exemption::WhileOpen, trail: TrailRule::Command, ..base }
@@ -581,7 +581,7 @@ fn change_read_leases(change: &ChangeReadLeases) -> Descriptor<'_> {
     match change {
         ChangeReadLeases::SetRegions { .. } => base(TrailRule::Command),
         // Holders come and go by themselves.
-        ChangeReadLeases::Register { .. } | ChangeReadLeases::Release { .. } | ChangeReadLeases::Fence { .. } => {
+        ChangeReadLeases::Register { .. } | ChangeReadLeases::Release { .. } | ChangeReadLeases::Evict { .. } => {
             Descriptor { awaits_holders: false, ..base(TrailRule::Nothing) }
         }
     }
