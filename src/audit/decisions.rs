@@ -12,7 +12,7 @@
 
 use std::sync::Arc;
 
-use quorate_core::engine::{CheckItem, Explanation, ExplanationLimits, Proof, Verdict};
+use quorate_core::engine::{CheckItem, Derivation, Explanation, ExplanationLimits, Verdict};
 use quorate_core::model::{Decision, Tuple, TupleKey};
 use serde_json::Value;
 
@@ -130,10 +130,10 @@ impl Decisions {
         }
     }
 
-    /// Collects the relationships by which `proof` holds, from the resource to the subject.
-    fn collect_path(&self, proof: &Proof, path: &mut Vec<PathStep>) {
-        for step in proof.steps.iter().filter(|step| !step.is_excluded()) {
-            let verdicts = [step.tuple.as_ref().map(|it| it.verdict), step.proof.as_ref().map(|it| it.verdict)];
+    /// Collects the relationships by which `derivation` holds, from the resource to the subject.
+    fn collect_path(&self, derivation: &Derivation, path: &mut Vec<PathStep>) {
+        for step in derivation.steps.iter().filter(|step| !step.is_excluded()) {
+            let verdicts = [step.tuple.as_ref().map(|it| it.verdict), step.derivation.as_ref().map(|it| it.verdict)];
             if verdicts.into_iter().flatten().any(|verdict| verdict != Verdict::True) {
                 continue;
             }
@@ -147,8 +147,8 @@ impl Decisions {
                     values: tuple.caveat.as_ref().and_then(|it| values(&it.context, &self.policy.caveat_values)),
                 });
             }
-            if let Some(proof) = &step.proof {
-                self.collect_path(proof, path);
+            if let Some(derivation) = &step.derivation {
+                self.collect_path(derivation, path);
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::SystemTime;
 
-use quorate_convert::{ProofForm, to_context, typed_explanation};
+use quorate_convert::{ExplanationForm, to_context, typed_explanation};
 use quorate_core::model::Decision;
 use quorate_core::text_encoding::printable;
 use quorate_wire::authzed::v1::CheckPermissionRequest;
@@ -112,7 +112,7 @@ impl Client {
         check.validity.require()?;
         let send = |channel: NodeChannel| {
             let request = CheckPermissionRequest { with_tracing: true, ..check.request.clone() };
-            async move { permissions(channel).check_permission(ProofForm::Typed.request(request)).await }
+            async move { permissions(channel).check_permission(ExplanationForm::Typed.request(request)).await }
         };
         let answer = self.read(&check.contextual, send).await?;
         let Some(wire::Explanation { root: Some(root), truncated, suspended_at, .. }) =

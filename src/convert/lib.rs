@@ -1,16 +1,16 @@
 //! Converts between the messages of the protocols and the types of the product: relationships, contexts of caveats,
-//! proofs (explanations of checks), errors and zookies. Nodes and edges both use it, so that they answer the same.
+//! explanations of checks, errors and zookies. Nodes and edges both use it, so that they answer the same.
 
 mod addition;
 mod checks;
 mod descriptors;
 mod enforcement_point;
 mod errors;
+mod explanations;
 mod filters;
 mod freshness;
 mod json;
 mod lookups;
-mod proofs;
 mod reflection;
 mod relationship_count;
 mod relationships;
@@ -29,6 +29,9 @@ pub use enforcement_point::{
     RelationshipDigest, from_questions, require_supported_point, to_predecessor, to_questions,
 };
 pub use errors::{stated_effect, to_rpc_status, to_status};
+pub use explanations::{
+    ExplanationForm, ExplanationOutline, ExplanationRecipient, Note, from_explanation, typed_explanation,
+};
 pub use filters::to_column_storage;
 pub use freshness::{Consistency, RequiredFreshness, from_consistency, has_own_names, to_consistency};
 pub use json::{from_context, from_json_text, to_context, to_json_text};
@@ -36,7 +39,6 @@ pub use lookups::{
     encode_batch, encode_found_resource, encode_found_subject, is_of_known_objects, to_resource_query,
     to_subject_query, with_known_objects,
 };
-pub use proofs::{Note, ProofForm, ProofOutline, ProofRecipient, from_explanation, typed_explanation};
 pub use reflection::{from_caveat, from_definition, from_planned, from_schema_change};
 pub use relationship_count::require_announced_relationships;
 pub use relationships::{

@@ -83,8 +83,8 @@ pub use playground::PlaygroundService;
 pub use quorate_consistency::RaisedFloor;
 pub use quorate_convert::{Consistency, StalenessBound};
 pub use quorate_core::engine::{
-    CaveatProof, CaveatResult, CheckItem, Condition, ExcludedSubject, ExpandedBody, ExpandedTree, Explanation,
-    FoundResource, FoundSubject, Proof, ResourceQuery, Step, SubjectQuery, TupleProof, Verdict,
+    CaveatResult, CheckItem, Condition, Derivation, ExcludedSubject, ExpandedBody, ExpandedTree, ExplainedCaveat,
+    ExplainedTuple, Explanation, FoundResource, FoundSubject, ResourceQuery, Step, SubjectQuery, Verdict,
 };
 pub use quorate_core::model::{Lineage, NodeId, RolloutShare, SchemaVersionId};
 pub use quorate_raft::{

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use quorate_core::caveat::CaveatContext;
-use quorate_core::engine::{CheckItem, Explanation, Step, TupleProof};
+use quorate_core::engine::{CheckItem, ExplainedTuple, Explanation, Step};
 use quorate_core::model::{CaveatUse, Decision, ObjectRef, Qualifiers, RelationName, SubjectRef, Tuple, limits};
 
 use crate::sandbox::Sandbox;
@@ -90,12 +90,14 @@ pub(crate) fn add_failure(
 }
 
 fn evidence(explanation: &Explanation, check: Option<String>) -> Evidence {
-    let mut found: Vec<(bool, &TupleProof)> = Vec::new();
+    let mut found: Vec<(bool, &ExplainedTuple)> = Vec::new();
     let mut open: Vec<(bool, &Step)> = explanation.root.steps.iter().rev().map(|step| (false, step)).collect();
     while let Some((is_below_exclusion, step)) = open.pop() {
         let excludes = is_below_exclusion || step.exclusions > 0;
         found.extend(step.tuple.as_ref().map(|tuple| (excludes, tuple)));
-        open.extend(step.proof.iter().flat_map(|proof| proof.steps.iter().rev()).map(|step| (excludes, step)));
+        open.extend(
+            step.derivation.iter().flat_map(|derivation| derivation.steps.iter().rev()).map(|step| (excludes, step)),
+        );
     }
     // A ban must not be among those that are left out.
     if found.len() > SHOWN_RELATIONSHIPS {
@@ -109,7 +111,7 @@ fn evidence(explanation: &Explanation, check: Option<String>) -> Evidence {
 }
 
 /// A caveat has only its name here, since an explanation mixes the stored values with those of the request.
-fn examined(TupleProof { key, caveat, expires_at, .. }: &TupleProof) -> String {
+fn examined(ExplainedTuple { key, caveat, expires_at, .. }: &ExplainedTuple) -> String {
     let caveat = caveat.as_ref().map(|caveat| CaveatUse { name: caveat.name.clone(), context_json: String::new() });
     relationship_text(&Tuple { key: key.clone(), qualifiers: Qualifiers { caveat, expires_at: *expires_at } })
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use quorate_audit::{AdminRequest, AnswerSummary};
-use quorate_convert::{ProofForm, ProofRecipient, to_check_items};
+use quorate_convert::{ExplanationForm, ExplanationRecipient, to_check_items};
 use quorate_core::model::{Error, ErrorCode};
 use quorate_runtime::request_attributes::{note_answer, note_request};
 use quorate_service::{
@@ -84,7 +84,8 @@ impl SchemaShadowService for Shadows {
     ) -> Result<Response<wire::ListShadowDifferencesResponse>, Status> {
         let call = call(&self.services, &request).await?;
         let binding = binding(&request)?;
-        let recipient = ProofRecipient { binding: &binding, form: ProofForm::from_metadata(request.metadata()) };
+        let recipient =
+            ExplanationRecipient { binding: &binding, form: ExplanationForm::from_metadata(request.metadata()) };
         let differences = self.services.shadows.shadow_differences(call).await.map_err(to_status)?;
         let differences = differences.into_iter().map(|difference| from_difference(0, difference, recipient)).collect();
         Ok(Response::new(wire::ListShadowDifferencesResponse { differences }))
@@ -96,7 +97,8 @@ impl SchemaShadowService for Shadows {
     ) -> Result<Response<wire::CheckUnderSchemaResponse>, Status> {
         let (call, request) = read_call(&self.services, request, |message| &mut message.consistency).await?;
         let binding = binding(&request)?;
-        let recipient = ProofRecipient { binding: &binding, form: ProofForm::from_metadata(request.metadata()) };
+        let recipient =
+            ExplanationRecipient { binding: &binding, form: ExplanationForm::from_metadata(request.metadata()) };
         let wire::CheckUnderSchemaRequest { schema, consistency, items } = request.into_inner();
         let other = to_other(schema).map_err(to_status)?;
         let consistency = to_consistency(consistency).map_err(to_status)?;
@@ -150,7 +152,11 @@ fn from_count(DifferenceCount { object_type, permission, would, checks }: Differ
     wire::ShadowCount { object_type, permission, would: from_would(would).into(), checks }
 }
 
-fn from_difference(position: usize, difference: Difference, recipient: ProofRecipient<'_>) -> wire::SchemaDifference {
+fn from_difference(
+    position: usize,
+    difference: Difference,
+    recipient: ExplanationRecipient<'_>,
+) -> wire::SchemaDifference {
     let Difference { would, item, answered, tried, zookie } = difference;
     wire::SchemaDifference {
         would: from_would(would).into(),

@@ -11,7 +11,7 @@ use prost::Message as _;
 use prost::bytes::Bytes;
 use quorate_audit::{AnswerSummary, RequestSummary};
 use quorate_convert::{
-    ProofForm, ProofRecipient, encode_batch, encode_found_resource, encode_found_subject, to_check_item,
+    ExplanationForm, ExplanationRecipient, encode_batch, encode_found_resource, encode_found_subject, to_check_item,
     to_check_items, with_known_objects,
 };
 use quorate_core::model::{Error, ErrorCode, KeyBinding, UpdateKind};
@@ -155,7 +155,8 @@ impl PermissionsService for Permissions {
     ) -> Result<Response<CheckPermissionResponse>, Status> {
         let (call, request) = read_call(&self.services, request, |message| &mut message.consistency).await?;
         let binding = binding(&request)?;
-        let recipient = ProofRecipient { binding: &binding, form: ProofForm::from_metadata(request.metadata()) };
+        let recipient =
+            ExplanationRecipient { binding: &binding, form: ExplanationForm::from_metadata(request.metadata()) };
         let headers: &HeaderMap = request.metadata().as_ref();
         let asked_by_header = headers.contains_key(&TRACE_HEADER);
         let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
@@ -281,7 +282,8 @@ impl PermissionsService for Permissions {
         let (call, request) = read_call(&self.services, request, |message| &mut message.consistency).await?;
         let binding = binding(&request)?;
         let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
-        let recipient = ProofRecipient { binding: &binding, form: ProofForm::from_metadata(request.metadata()) };
+        let recipient =
+            ExplanationRecipient { binding: &binding, form: ExplanationForm::from_metadata(request.metadata()) };
         let shared = request.extensions().get::<SharedChecks>().cloned();
         let mut request = request.into_inner();
         let consistency = convert::to_consistency(request.consistency).map_err(to_status)?;

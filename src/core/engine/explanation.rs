@@ -1,6 +1,6 @@
 //! The types of a check's explanation, a tree of relations, permissions and relationships. The tree shows one
 //! sufficient path for an allow, the paths that were tried for a denial, and the undecided caveats for a conditional
-//! answer. A `Proof` here explains one relation or permission, and is unrelated to the schema prover.
+//! answer. A [`Derivation`] explains one relation or permission of one object; the public API calls it `Proof`.
 
 use std::fmt;
 
@@ -43,7 +43,7 @@ impl ExplanationLimits {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explanation {
-    pub root: Proof,
+    pub root: Derivation,
     /// Whether parts were left out for their number or depth.
     pub truncated: bool,
     /// Since when the subject is suspended, if it is. The suspension is then the only reason.
@@ -52,7 +52,7 @@ pub struct Explanation {
 
 /// Why a subject has a relation or permission, or does not have it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Proof {
+pub struct Derivation {
     pub resource: ObjectRef,
     pub permission: RelationName,
     pub is_relation: bool,
@@ -64,17 +64,17 @@ pub struct Proof {
     pub steps: Vec<Step>,
 }
 
-/// A reason in a proof: a relationship, a further relation or permission, a relationship that leads to one, or a call.
+/// A reason in a derivation: a relationship, a further relation or permission, a relationship that leads to one, or a call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {
-    /// The number of exclusions in the permission that have the step on their right side. In the proof of an allowed
+    /// The number of exclusions in the permission that have the step on their right side. In the derivation of an allowed
     /// permission, every step with none holds.
     pub exclusions: u32,
-    pub tuple: Option<TupleProof>,
+    pub tuple: Option<ExplainedTuple>,
     /// The relation or permission: of the same object, or of the one that the relationship leads to.
-    pub proof: Option<Proof>,
+    pub derivation: Option<Derivation>,
     /// The call. The relationships of its attributes are the steps before it.
-    pub call: Option<CallProof>,
+    pub call: Option<ExplainedCall>,
 }
 
 impl Step {
@@ -85,7 +85,7 @@ impl Step {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CallProof {
+pub struct ExplainedCall {
     /// As the schema has it.
     pub call: String,
     /// What its arguments were, in words: `level is 3`, `subject.clearance is not stored`.
@@ -97,7 +97,7 @@ pub struct CallProof {
 }
 
 /// `cleared(subject.clearance, level): false (subject.clearance is 2, level is 3)`.
-impl fmt::Display for CallProof {
+impl fmt::Display for ExplainedCall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: ", self.call)?;
         match &self.result {
@@ -113,20 +113,20 @@ impl fmt::Display for CallProof {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TupleProof {
+pub struct ExplainedTuple {
     pub key: TupleKey,
     /// The revision that last wrote it.
     pub written_at: Revision,
     pub expires_at: Option<TimestampMs>,
     /// Whether it has expired, and so does not count.
     pub expired: bool,
-    pub caveat: Option<CaveatProof>,
+    pub caveat: Option<ExplainedCaveat>,
     pub verdict: Verdict,
 }
 
 /// The result of a relationship's caveat.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CaveatProof {
+pub struct ExplainedCaveat {
     pub name: String,
     /// Its expression; empty where the schema does not define it.
     pub expression: String,
@@ -161,12 +161,12 @@ impl Condition {
     /// Longer expressions are cut: they are for people to read.
     const MAX_EXPRESSION_BYTES: usize = 8 << 10;
 
-    pub(super) fn of(caveat: &CaveatProof) -> Self {
+    pub(super) fn of(caveat: &ExplainedCaveat) -> Self {
         let missing = match &caveat.result {
             CaveatResult::Missing(names) => names.clone(),
             CaveatResult::True | CaveatResult::False | CaveatResult::Failed(_) => Vec::new(),
         };
-        let CaveatProof { name, expression, context, .. } = caveat.clone();
+        let ExplainedCaveat { name, expression, context, .. } = caveat.clone();
         Self { name, expression, context, missing }
     }
 

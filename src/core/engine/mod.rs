@@ -29,7 +29,8 @@ pub use error::CheckError;
 pub use expand::{ExpandError, expand};
 pub use expanded_tree::{ExpandedBody, ExpandedTree};
 pub use explanation::{
-    CallProof, CaveatProof, CaveatResult, Condition, Explanation, ExplanationLimits, Proof, Step, TupleProof, Verdict,
+    CaveatResult, Condition, Derivation, ExplainedCall, ExplainedCaveat, ExplainedTuple, Explanation,
+    ExplanationLimits, Step, Verdict,
 };
 pub use filter::{
     Column, ColumnNames, ColumnStorage, ColumnTest, ColumnType, Comparison, FilterError, FilterQuery, Order,

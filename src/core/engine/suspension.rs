@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    CheckError, CheckItem, CheckOutcome, ExcludedSubject, ExpandedBody, ExpandedTree, Explanation, FoundSubject, Plan,
-    Proof, SubjectQuery, Verdict,
+    CheckError, CheckItem, CheckOutcome, Derivation, ExcludedSubject, ExpandedBody, ExpandedTree, Explanation,
+    FoundSubject, Plan, SubjectQuery, Verdict,
 };
 use crate::model::{Decision, ObjectRef, SubjectRef, SuspendedSubjects, SuspensionStart, SuspensionStatus, TypeName};
 use crate::schema::Member;
@@ -42,7 +42,7 @@ fn of_type(suspended: &SuspendedSubjects, subject_type: &TypeName) -> Result<Vec
 /// The explanation of the denial for a subject that is suspended since `start`.
 pub(super) fn explanation(plan: &Plan, item: &CheckItem, start: SuspensionStart) -> Explanation {
     let member = plan.schema().member(item.resource.object_type.as_str(), item.permission.as_str());
-    let root = Proof {
+    let root = Derivation {
         resource: item.resource.clone(),
         permission: item.permission.clone(),
         is_relation: matches!(member, Some(Member::Relation(_))),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use quorate_convert::{
-    ProofForm, ProofRecipient, RequiredFreshness, from_decision, from_missing, to_decision, to_rpc_status,
+    ExplanationForm, ExplanationRecipient, RequiredFreshness, from_decision, from_missing, to_decision, to_rpc_status,
 };
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::{CheckItem, FoundResource, FoundSubject, ResourceQuery, SubjectQuery};
@@ -39,7 +39,7 @@ use crate::shared::Shared;
 #[derive(Clone, Copy)]
 pub(super) enum Front<'a> {
     /// `authzed.api.v1`. `trace` is the form of the trace, if the client asks for one.
-    Grpc { required: &'a RequiredFreshness, trace: Option<ProofForm> },
+    Grpc { required: &'a RequiredFreshness, trace: Option<ExplanationForm> },
     /// AuthZEN, `ext_authz` or forward-auth.
     Gateway(&'a GatewayFreshness),
 }
@@ -63,7 +63,7 @@ impl Front<'_> {
         }
     }
 
-    fn trace(self) -> Option<ProofForm> {
+    fn trace(self) -> Option<ExplanationForm> {
         match self {
             Self::Grpc { trace, .. } => trace,
             Self::Gateway(_) => None,
@@ -123,7 +123,7 @@ async fn forward_check(
     let required = front.required()?;
     let mut request = check_request(item, forwarded_consistency(required.consistency.clone()));
     request.with_tracing = front.trace().is_some();
-    let recipient = ProofRecipient { binding, form: front.trace().unwrap_or(ProofForm::Trace) };
+    let recipient = ExplanationRecipient { binding, form: front.trace().unwrap_or(ExplanationForm::Trace) };
     let upstream_form = recipient.upstream_form();
     let call = shared.forward(why, required, Pace::Edge, request, move |channel, request| {
         let request = upstream_form.request::<CheckPermissionRequest>(request);
@@ -181,7 +181,7 @@ async fn forward_bulk(
         with_tracing: front.trace().is_some(),
         shares_contexts: matches!(front, Front::Gateway(_)),
     };
-    let recipient = ProofRecipient { binding, form: front.trace().unwrap_or(ProofForm::Trace) };
+    let recipient = ExplanationRecipient { binding, form: front.trace().unwrap_or(ExplanationForm::Trace) };
     let upstream_form = recipient.upstream_form();
     let call = shared.forward(why, required, Pace::Edge, request, move |channel, request| {
         forwarded_bulk::send(channel, upstream_form.request::<ForwardedBulk>(request)).boxed()

@@ -8,7 +8,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use http::{HeaderMap, HeaderName};
 use prost::bytes::Bytes;
 use quorate_convert::{
-    ProofForm, RequiredFreshness, encode_batch, encode_found_resource, encode_found_subject, is_of_known_objects,
+    ExplanationForm, RequiredFreshness, encode_batch, encode_found_resource, encode_found_subject, is_of_known_objects,
     to_check_item, to_check_items, to_resource_query, to_status, to_subject_query, with_known_objects,
 };
 use quorate_core::model::{Error, ErrorCode, limits};
@@ -157,7 +157,7 @@ impl PermissionsService for Permissions {
     ) -> Result<Response<CheckPermissionResponse>, Status> {
         let headers: &HeaderMap = request.metadata().as_ref();
         let is_traced = headers.contains_key(&TRACE_HEADER);
-        let form = ProofForm::from_metadata(request.metadata());
+        let form = ExplanationForm::from_metadata(request.metadata());
         let (request, required) = self.message(request, |message| &mut message.consistency)?;
         let CheckPermissionRequest { resource, permission, subject, context, with_tracing, .. } = request;
         let item = to_check_item(self.shared.language(), resource, &permission, subject, context.as_ref());
@@ -170,7 +170,7 @@ impl PermissionsService for Permissions {
         &self,
         request: Request<CheckBulkPermissionsRequest>,
     ) -> Result<Response<CheckBulkPermissionsResponse>, Status> {
-        let form = ProofForm::from_metadata(request.metadata());
+        let form = ExplanationForm::from_metadata(request.metadata());
         let (request, required) = self.message(request, |message| &mut message.consistency)?;
         if request.items.len() > limits::CHECKS_PER_BULK {
             let message = format!("{} checks at once; the limit is {}", request.items.len(), limits::CHECKS_PER_BULK);

@@ -158,7 +158,7 @@ async fn an_explanation_names_the_relationships_and_the_schema() {
     assert_eq!(one.decision, Decision::Allowed);
     let explained = one.explained.expect("asked for");
     assert_eq!(&*explained.schema, SCHEMA);
-    let viewer = explained.explanation.root.steps[0].proof.as_ref().expect("the relation");
+    let viewer = explained.explanation.root.steps[0].derivation.as_ref().expect("the relation");
     assert_eq!(viewer.steps[0].tuple.as_ref().expect("the tuple").written_at, written_at);
     let items = vec![item("document:a#view@user:b"), item("document:a#gone@user:b")];
     let many =

@@ -1,7 +1,7 @@
 //! Converts the decisions of checks to the response messages of SpiceDB's protocol, `authzed.api.v1`.
 
 use quorate_convert::{
-    ProofRecipient, from_context, from_decision, from_explanation, from_missing, from_object, from_subject,
+    ExplanationRecipient, from_context, from_decision, from_explanation, from_missing, from_object, from_subject,
     to_rpc_status,
 };
 use quorate_core::model::Error;
@@ -14,14 +14,14 @@ use super::relationships::to_zed_token;
 use crate::key_binding::redact_error;
 
 /// What `recipient` gets of an explanation.
-fn from_explained(explained: &Explained, recipient: ProofRecipient<'_>) -> wire::DebugInformation {
+fn from_explained(explained: &Explained, recipient: ExplanationRecipient<'_>) -> wire::DebugInformation {
     let explanation = from_explanation(&explained.explanation, &explained.subject, explained.took);
     recipient.debug_information(explanation, explained.schema.to_string())
 }
 
 pub(in crate::authzed) fn from_check(
     answer: CheckAnswer,
-    recipient: ProofRecipient<'_>,
+    recipient: ExplanationRecipient<'_>,
 ) -> wire::CheckPermissionResponse {
     wire::CheckPermissionResponse {
         checked_at: Some(to_zed_token(answer.zookie)),
@@ -41,7 +41,7 @@ pub(crate) fn from_content_change(answer: &CheckAnswer) -> own::ContentChangeChe
     }
 }
 
-fn from_item_answer(answer: Result<ItemAnswer, Error>, recipient: ProofRecipient<'_>) -> PairResponse {
+fn from_item_answer(answer: Result<ItemAnswer, Error>, recipient: ExplanationRecipient<'_>) -> PairResponse {
     match answer {
         Ok(answer) => PairResponse::Item(wire::CheckBulkPermissionsResponseItem {
             permissionship: from_decision(&answer.decision).into(),
@@ -55,7 +55,7 @@ fn from_item_answer(answer: Result<ItemAnswer, Error>, recipient: ProofRecipient
 pub(crate) fn from_answered(
     item: &CheckItem,
     answer: Result<ItemAnswer, Error>,
-    recipient: ProofRecipient<'_>,
+    recipient: ExplanationRecipient<'_>,
 ) -> wire::CheckBulkPermissionsPair {
     let request = wire::CheckBulkPermissionsRequestItem {
         resource: Some(from_object(&item.resource)),
@@ -70,7 +70,7 @@ pub(crate) fn from_answered(
 pub(in crate::authzed) fn from_bulk_check(
     items: Vec<wire::CheckBulkPermissionsRequestItem>,
     answer: BulkCheckAnswer,
-    recipient: ProofRecipient<'_>,
+    recipient: ExplanationRecipient<'_>,
 ) -> wire::CheckBulkPermissionsResponse {
     let to_pair = |(item, answer): (_, Result<ItemAnswer, _>)| wire::CheckBulkPermissionsPair {
         request: Some(item),
@@ -85,7 +85,7 @@ pub(in crate::authzed) fn from_bulk_check(
 #[cfg(test)]
 mod tests {
     use quorate_consistency::Zookie;
-    use quorate_convert::ProofForm;
+    use quorate_convert::ExplanationForm;
     use quorate_core::model::{Decision, ErrorCode, KeyBinding, Lineage, Revision, StoreId};
     use quorate_wire::authzed::v1::check_permission_response::Permissionship;
 
@@ -96,7 +96,7 @@ mod tests {
 
     #[test]
     fn a_conditional_decision_lists_the_missing_context() {
-        let recipient = ProofRecipient { binding: &KeyBinding::unlimited(), form: ProofForm::Trace };
+        let recipient = ExplanationRecipient { binding: &KeyBinding::unlimited(), form: ExplanationForm::Trace };
         let missing = vec!["one".to_owned(), "two".to_owned()];
         let answer =
             |decision| CheckAnswer { answer: ItemAnswer { decision, explained: None }, zookie: ZOOKIE, raised: None };
@@ -114,7 +114,7 @@ mod tests {
         let no_such = Err(Error::new(ErrorCode::UnknownRelation, "no such"));
         let answers = vec![answered(Decision::Allowed), no_such, answered(Decision::Denied)];
         let answer = BulkCheckAnswer { answers, zookie: ZOOKIE, raised: None };
-        let recipient = ProofRecipient { binding: &KeyBinding::unlimited(), form: ProofForm::Trace };
+        let recipient = ExplanationRecipient { binding: &KeyBinding::unlimited(), form: ExplanationForm::Trace };
         let pairs = from_bulk_check(vec![item("first"), item("second"), item("third")], answer, recipient).pairs;
         let shown: Vec<_> = pairs
             .into_iter()

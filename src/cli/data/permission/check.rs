@@ -5,7 +5,7 @@ use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT
 use quorate_cli_common::consistency::ConsistencyArgs;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::print_line;
-use quorate_convert::{ProofForm, to_decision};
+use quorate_convert::{ExplanationForm, to_decision};
 use quorate_core::model::{Decision, ObjectRef, RelationName, SubjectRef};
 use quorate_core::text_encoding::ShellCommand;
 use quorate_validation::text_format::relationship_syntax::{
@@ -16,8 +16,8 @@ use quorate_wire::authzed::v1::{CheckPermissionRequest, ComputablePermissionsReq
 use quorate_wire::quorate::v1::ContentChangeCheckRequest;
 use serde_json::json;
 
-use super::proof_tree::ProofTree;
-use super::{explain, proof_writes};
+use super::explanation_tree::ExplanationTree;
+use super::{explain, explained_writes};
 use crate::permission::ContextArgs;
 use crate::value_speller::ValueSpeller;
 
@@ -84,18 +84,18 @@ pub(super) async fn run(connection: &ConnectionArgs, mut args: CheckArgs) -> Res
         with_tracing: args.explain,
     };
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
-    let request = || ProofForm::Typed.request(request.clone());
+    let request = || ExplanationForm::Typed.request(request.clone());
     let answer = match cluster.read(async |node| node.permissions().check_permission(request()).await).await {
         Ok(answer) => answer,
         Err(error) => return Err(with_order_hint(&cluster, &args, error).await),
     };
     let decided = decision(answer.permissionship(), answer.partial_caveat_info.as_ref())?;
     let zookie = answer.checked_at.unwrap_or_default().token;
-    let proof = answer.debug_trace.as_ref().and_then(explain::proof_in);
-    let exit = print(connection, &decided, &zookie, proof.as_ref())?;
+    let tree = answer.debug_trace.as_ref().and_then(explain::explanation_in);
+    let exit = print(connection, &decided, &zookie, tree.as_ref())?;
     if let Some(debug) = answer.debug_trace.as_ref().filter(|_| !connection.json) {
         let consistency = args.consistency.to_wire_or_full()?;
-        proof_writes::lines(&cluster, &consistency, debug).await.into_iter().try_for_each(print_line)?;
+        explained_writes::lines(&cluster, &consistency, debug).await.into_iter().try_for_each(print_line)?;
     }
     Ok(exit)
 }
@@ -142,13 +142,13 @@ fn print(
     connection: &ConnectionArgs,
     decided: &Decision,
     zookie: &str,
-    proof: Option<&ProofTree>,
+    tree: Option<&ExplanationTree>,
 ) -> Result<Exit, Failure> {
     if connection.json {
         let mut object = to_json(decided);
         object.insert("zookie".to_owned(), json!(zookie));
-        if let Some(proof) = proof {
-            object.insert("explanation".to_owned(), explain::to_json(proof));
+        if let Some(tree) = tree {
+            object.insert("explanation".to_owned(), explain::to_json(tree));
         }
         let mut object = serde_json::Value::Object(object);
         if let Some(past) = connection.past() {
@@ -156,7 +156,7 @@ fn print(
         }
         print_line(object)?;
     } else {
-        let explained = proof.map(|proof| format!("\n{}", explain::to_text(proof))).unwrap_or_default();
+        let explained = tree.map(|tree| format!("\n{}", explain::to_text(tree))).unwrap_or_default();
         print_line(format_args!("{}\nzookie: {zookie}{explained}", to_text(decided)))?;
     }
     Ok(if *decided == Decision::Allowed { Exit::Done } else { Exit::Denied })

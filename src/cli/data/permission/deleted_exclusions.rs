@@ -14,7 +14,7 @@ use prost::Message as _;
 use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::Connection;
 use quorate_cli_common::failure::Failure;
-use quorate_convert::{ProofForm, typed_explanation};
+use quorate_convert::{ExplanationForm, typed_explanation};
 use quorate_core::caveat::ValueType;
 use quorate_core::model::ObjectId;
 use quorate_wire::authzed::v1::check_permission_response::Permissionship;
@@ -121,7 +121,7 @@ impl DeletedExclusions {
             candidates.retain(|candidate| !candidate.deleted.last().is_some_and(is_settled));
             let Some(candidate) = candidates.pop_front() else { break };
             let request = || {
-                let mut request = ProofForm::Typed.request(check.clone());
+                let mut request = ExplanationForm::Typed.request(check.clone());
                 for relationship in candidate.deleted.iter().filter_map(|logged| logged.relationship.as_ref()) {
                     let value = BinaryMetadataValue::from_bytes(&relationship.encode_to_vec());
                     request.metadata_mut().append_bin(metadata::RELATIONSHIP, value);
@@ -197,7 +197,7 @@ impl DeletedExclusions {
         Ok(found)
     }
 
-    /// The objects in the proof of an answer whose relationships can exclude.
+    /// The objects in the derivation of an answer whose relationships can exclude.
     fn objects_of(&self, answer: &CheckPermissionResponse) -> BTreeSet<Object> {
         let mut objects = BTreeSet::new();
         let explanation = answer.debug_trace.as_ref().and_then(typed_explanation).unwrap_or_default();

@@ -1,22 +1,24 @@
 //! Prints the explanation of a check as indented text or as JSON. The server sends the explanation with its answer, as
-//! a proof: the tree of relationships and steps that decided the check.
+//! an explanation: the tree of relationships and steps that decided the check.
 
 use std::fmt::Write as _;
 
-use quorate_convert::{ProofOutline, typed_explanation};
+use quorate_convert::{ExplanationOutline, typed_explanation};
 use quorate_core::text_encoding::printable;
 use quorate_wire::authzed::v1::DebugInformation;
 use quorate_wire::quorate::v1::Verdict;
 use serde_json::{Value, json};
 
+use super::explanation_tree::{ExplanationTree, ReasonKind};
 use super::legacy_trace;
-use super::proof_tree::{ProofTree, ReasonKind};
 
-/// The proof in an answer, in whichever form the server has sent it.
-pub fn proof_in(debug: &DebugInformation) -> Option<ProofTree> {
+/// The explanation in an answer, in whichever form the server has sent it.
+pub fn explanation_in(debug: &DebugInformation) -> Option<ExplanationTree> {
     match typed_explanation(debug) {
-        Some(explanation) => ProofOutline::from_explanation(&explanation).as_ref().map(ProofTree::from_outline),
-        None => debug.check.as_ref().map(legacy_trace::to_proof_tree),
+        Some(explanation) => {
+            ExplanationOutline::from_explanation(&explanation).as_ref().map(ExplanationTree::from_outline)
+        }
+        None => debug.check.as_ref().map(legacy_trace::to_explanation_tree),
     }
 }
 
@@ -28,44 +30,44 @@ fn word(verdict: Verdict) -> &'static str {
     }
 }
 
-/// Formats the proof with a line for each step and each relationship, indented by depth.
-pub fn to_text(proof: &ProofTree) -> String {
+/// Formats the explanation with a line for each step and each relationship, indented by depth.
+pub fn to_text(tree: &ExplanationTree) -> String {
     let mut text = String::new();
-    draw(proof, 0, &mut text);
+    draw(tree, 0, &mut text);
     text.truncate(text.trim_end().len());
     text
 }
 
-fn draw(proof: &ProofTree, depth: usize, text: &mut String) {
+fn draw(tree: &ExplanationTree, depth: usize, text: &mut String) {
     let indent = "  ".repeat(depth);
-    let excludes = match proof.verdict {
-        _ if !proof.excludes() => "",
+    let excludes = match tree.verdict {
+        _ if !tree.excludes() => "",
         Verdict::True => " (denies)",
         Verdict::False => " (would deny)",
         Verdict::Open | Verdict::Unspecified => " (may deny)",
     };
     // Writing to a string cannot fail.
-    let _ = writeln!(text, "{indent}{:<3} {}{excludes}", word(proof.verdict), proof.query);
-    let reasons = proof.reasons.iter().filter(|reason| reason.kind != ReasonKind::Excludes);
-    for line in reasons.map(|reason| &reason.plain_text).chain(&proof.condition) {
+    let _ = writeln!(text, "{indent}{:<3} {}{excludes}", word(tree.verdict), tree.query);
+    let reasons = tree.reasons.iter().filter(|reason| reason.kind != ReasonKind::Excludes);
+    for line in reasons.map(|reason| &reason.plain_text).chain(&tree.condition) {
         let _ = writeln!(text, "{indent}      {}", printable(line));
     }
-    proof.steps.iter().for_each(|step| draw(step, depth + 1, text));
+    tree.steps.iter().for_each(|step| draw(step, depth + 1, text));
 }
 
-pub fn to_json(proof: &ProofTree) -> Value {
+pub fn to_json(tree: &ExplanationTree) -> Value {
     json!({
-        "question": proof.query,
-        "answer": word(proof.verdict),
-        "because": proof.reasons.iter().map(|reason| &reason.text).collect::<Vec<_>>(),
-        "condition": proof.condition,
-        "steps": proof.steps.iter().map(to_json).collect::<Vec<_>>(),
+        "question": tree.query,
+        "answer": word(tree.verdict),
+        "because": tree.reasons.iter().map(|reason| &reason.text).collect::<Vec<_>>(),
+        "condition": tree.condition,
+        "steps": tree.steps.iter().map(to_json).collect::<Vec<_>>(),
     })
 }
 
 #[cfg(test)]
 mod tests {
-    use quorate_convert::{ProofForm, ProofRecipient};
+    use quorate_convert::{ExplanationForm, ExplanationRecipient};
     use quorate_core::model::KeyBinding;
     use quorate_validation::text_format::relationship_syntax::{
         object_to_wire, parse_object, parse_relationship, subject_to_wire,
@@ -92,12 +94,12 @@ mod tests {
         ProofStep { relationship: Some(examined), ..ProofStep::default() }
     }
 
-    /// The proof as the command line reads it, which must be the same from both forms.
-    fn received(root: Proof) -> ProofTree {
+    /// The explanation as the command line reads it, which must be the same from both forms.
+    fn received(root: Proof) -> ExplanationTree {
         let explanation = Explanation { root: Some(root), ..Explanation::default() };
-        let [typed, legacy] = [ProofForm::Typed, ProofForm::Trace].map(|form| {
-            let recipient = ProofRecipient { binding: &KeyBinding::unlimited(), form };
-            proof_in(&recipient.debug_information(explanation.clone(), String::new())).expect("given")
+        let [typed, legacy] = [ExplanationForm::Typed, ExplanationForm::Trace].map(|form| {
+            let recipient = ExplanationRecipient { binding: &KeyBinding::unlimited(), form };
+            explanation_in(&recipient.debug_information(explanation.clone(), String::new())).expect("given")
         });
         assert_eq!(typed, legacy);
         typed
@@ -108,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proof_is_drawn_as_a_tree() {
+    fn an_explanation_is_drawn_as_a_tree() {
         let last = excluded(proof("doc:b", Verdict::False, Vec::new()), ProofStep::default());
         let middle = excluded(proof("doc:c", Verdict::True, vec![last]), leaf("doc:c#viewer@user:u", false));
         let missing = vec!["a".into(), "b".into()];

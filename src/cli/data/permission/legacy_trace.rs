@@ -1,4 +1,4 @@
-//! Builds the explanation (proof tree) of a check from a debug trace, for servers that send no
+//! Builds the explanation of a check from a debug trace, for servers that send no
 //! `quorate.v1.Explanation`: an earlier node or edge, or SpiceDB.
 //!
 //! This is the only code that reads the words in the `source` of a trace, and it only decides what is printed. The words
@@ -11,9 +11,9 @@ use quorate_wire::authzed::v1::check_debug_trace::{Permissionship, Resolution};
 use quorate_wire::authzed::v1::{CaveatEvalInfo, CheckDebugTrace};
 use quorate_wire::quorate::v1::Verdict;
 
-use super::proof_tree::{ProofTree, Reason, ReasonKind, condition_line, query};
+use super::explanation_tree::{ExplanationTree, Reason, ReasonKind, condition_line, query};
 
-pub(super) fn to_proof_tree(trace: &CheckDebugTrace) -> ProofTree {
+pub(super) fn to_explanation_tree(trace: &CheckDebugTrace) -> ExplanationTree {
     let info = trace.caveat_evaluation_info.as_ref();
     let caveat_verdict = match info.map(CaveatEvalInfo::result) {
         Some(CaveatResult::True) => Verdict::True,
@@ -24,7 +24,7 @@ pub(super) fn to_proof_tree(trace: &CheckDebugTrace) -> ProofTree {
     let missing = info.and_then(|info| info.partial_caveat_info.clone()).unwrap_or_default().missing_required_context;
     // The notes follow the name of the product.
     let notes = trace.source.split_once(':').map_or("", |(_, notes)| notes);
-    ProofTree {
+    ExplanationTree {
         query: query(trace.resource.as_ref(), &trace.permission),
         verdict: match trace.result() {
             Permissionship::HasPermission => Verdict::True,
@@ -35,7 +35,7 @@ pub(super) fn to_proof_tree(trace: &CheckDebugTrace) -> ProofTree {
         reasons: notes.split("; ").filter(|note| !note.is_empty()).map(to_reason).collect(),
         condition: info.map(|info| condition_line(&info.expression, caveat_verdict, &missing)),
         steps: match &trace.resolution {
-            Some(Resolution::SubProblems(problems)) => problems.traces.iter().map(to_proof_tree).collect(),
+            Some(Resolution::SubProblems(problems)) => problems.traces.iter().map(to_explanation_tree).collect(),
             Some(Resolution::WasCachedResult(_)) | None => Vec::new(),
         },
     }

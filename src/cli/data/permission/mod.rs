@@ -3,8 +3,8 @@
 
 pub use check::{decision, to_json as decision_to_json, to_text as decision_to_text};
 use clap::Subcommand;
-pub use explain::{proof_in, to_json as proof_to_json, to_text as proof_to_text};
-pub use proof_tree::ProofTree;
+pub use explain::{explanation_in, to_json as explanation_to_json, to_text as explanation_to_text};
+pub use explanation_tree::ExplanationTree;
 use prost_types::Struct;
 use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::failure::{Exit, Failure};
@@ -19,6 +19,8 @@ mod check;
 mod deleted_exclusions;
 mod expand;
 mod explain;
+mod explained_writes;
+mod explanation_tree;
 mod filter;
 mod filter_description;
 mod filter_sample;
@@ -27,8 +29,6 @@ mod filter_types;
 mod filter_verify;
 mod legacy_trace;
 mod lookup;
-mod proof_tree;
-mod proof_writes;
 mod review;
 mod review_grants;
 mod review_paths;

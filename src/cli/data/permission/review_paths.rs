@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 use quorate_cli_common::failure::Failure;
-use quorate_convert::{ProofForm, to_stored_tuple, typed_explanation};
+use quorate_convert::{ExplanationForm, to_stored_tuple, typed_explanation};
 use quorate_core::model::{ObjectId, Tuple, TupleKey, TypeName};
 use quorate_validation::text_format::relationship_syntax::relationship_to_wire;
 use quorate_wire::authzed::v1::check_bulk_permissions_pair::Response;
@@ -21,7 +21,7 @@ use quorate_wire::quorate::v1::{LoggedRelationship, ReadRelationshipLogRequest};
 
 use super::deleted_exclusions::{DeletedExclusions, MAX_NAMED};
 use super::explain;
-use super::proof_tree::{ProofTree, Reason, ReasonKind};
+use super::explanation_tree::{ExplanationTree, Reason, ReasonKind};
 use super::review_grants::Review;
 use super::review_report::Grant;
 use crate::relationship::{only, read_log};
@@ -96,16 +96,16 @@ impl<'a> Paths<'a> {
             let answer = match answers.next().flatten() {
                 Some(answer) => answer,
                 None => {
-                    let request = || ProofForm::Typed.request(check.clone());
+                    let request = || ExplanationForm::Typed.request(check.clone());
                     cluster.read(async |node| node.permissions().check_permission(request()).await).await?
                 }
             };
-            let proof = answer.debug_trace.as_ref().and_then(explain::proof_in);
+            let tree = answer.debug_trace.as_ref().and_then(explain::explanation_in);
             batch.push(Checked {
                 grant,
                 check,
                 answer,
-                reasons: proof.map(ProofTree::granting_reasons).unwrap_or_default(),
+                reasons: tree.map(ExplanationTree::granting_reasons).unwrap_or_default(),
             });
         }
         Ok(batch)
@@ -120,7 +120,7 @@ impl<'a> Paths<'a> {
         let consistency = Some(self.review.consistency.clone());
         let bulk =
             CheckBulkPermissionsRequest { consistency, items: checks.iter().map(item).collect(), with_tracing: true };
-        let request = || ProofForm::Typed.request(bulk.clone());
+        let request = || ExplanationForm::Typed.request(bulk.clone());
         let answered =
             self.review.cluster.read(async |node| node.permissions().check_bulk_permissions(request()).await).await;
         let answer = |response: Option<Response>| {

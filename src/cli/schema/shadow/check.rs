@@ -10,7 +10,7 @@ use quorate_cli_common::input_file;
 use quorate_cli_common::output::{Output, note};
 use quorate_cli_common::text_file;
 use quorate_cli_data::permission::ContextArgs;
-use quorate_convert::ProofForm;
+use quorate_convert::ExplanationForm;
 use quorate_convert::from_json_text;
 use quorate_core::model::TupleKey;
 use quorate_validation as validation;
@@ -73,7 +73,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: CheckArgs) -> Result<
                 consistency: consistency.to_wire(),
                 items: part.iter().map(|(_, item)| item.clone()).collect(),
             };
-            let request = || consistency.request(ProofForm::Typed.request(request.clone()));
+            let request = || consistency.request(ExplanationForm::Typed.request(request.clone()));
             let answer = cluster.read(async |node| node.schema_shadows().check_under_schema(request()).await).await;
             match answer.map_err(Failure::from) {
                 Err(failure) if consistency.unpin(&failure) => {}

@@ -5,9 +5,10 @@ use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, note};
 use quorate_cli_data::permission::{
-    ProofTree, decision, decision_to_json, decision_to_text, proof_in, proof_to_json, proof_to_text,
+    ExplanationTree, decision, decision_to_json, decision_to_text, explanation_in, explanation_to_json,
+    explanation_to_text,
 };
-use quorate_convert::ProofForm;
+use quorate_convert::ExplanationForm;
 use quorate_core::model::Decision;
 use quorate_validation::text_format::relationship_syntax::{wire_object_to_text, wire_subject_to_text};
 use quorate_wire::authzed::v1::CheckBulkPermissionsPair;
@@ -32,7 +33,7 @@ pub(super) async fn run(connection: &ConnectionArgs) -> Result<Exit, Failure> {
         return Ok(Exit::Done);
     }
     let list = |node: quorate_cli_common::connection::NodeClient| async move {
-        let request = ProofForm::Typed.request(ListShadowDifferencesRequest {});
+        let request = ExplanationForm::Typed.request(ListShadowDifferencesRequest {});
         node.schema_shadows().list_shadow_differences(request).await
     };
     let mut found: Vec<SchemaDifference> = nodes
@@ -77,7 +78,7 @@ fn query(difference: &SchemaDifference) -> String {
 /// The answer under one of the two schemas.
 struct ShadowAnswer {
     answer: Result<Decision, String>,
-    trace: Option<ProofTree>,
+    trace: Option<ExplanationTree>,
 }
 
 impl ShadowAnswer {
@@ -85,7 +86,7 @@ impl ShadowAnswer {
         match pair.and_then(|pair| pair.response.as_ref()) {
             Some(Answer::Item(item)) => {
                 let answer = decision(item.permissionship(), item.partial_caveat_info.as_ref());
-                let trace = item.debug_trace.as_ref().and_then(proof_in);
+                let trace = item.debug_trace.as_ref().and_then(explanation_in);
                 Self { answer: answer.map_err(|failure| failure.message().to_owned()), trace }
             }
             Some(Answer::Error(status)) => Self { answer: Err(status.message.clone()), trace: None },
@@ -98,7 +99,7 @@ impl ShadowAnswer {
             Ok(decision) => decision_to_text(decision),
             Err(error) => format!("no answer: {error}"),
         };
-        let trace = self.trace.as_ref().map(proof_to_text).unwrap_or_default();
+        let trace = self.trace.as_ref().map(explanation_to_text).unwrap_or_default();
         let trace: String = trace.lines().map(|line| format!("\n    {line}")).collect();
         answer + &trace
     }
@@ -109,7 +110,7 @@ impl ShadowAnswer {
             Err(error) => serde_json::Map::from_iter([("error".to_owned(), json!(error))]),
         };
         if let Some(trace) = &self.trace {
-            object.insert("explanation".to_owned(), proof_to_json(trace));
+            object.insert("explanation".to_owned(), explanation_to_json(trace));
         }
         Value::Object(object)
     }

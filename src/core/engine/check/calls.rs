@@ -17,7 +17,7 @@ use super::node::Node;
 use super::reader::Reader;
 use crate::caveat::{ArgumentValue, CaveatContext, CaveatOutcome, ContextError, Dialect, EvaluationError, ValueType};
 use crate::engine::CheckError;
-use crate::engine::explanation::{CallProof, CaveatResult, Condition, Step, Verdict};
+use crate::engine::explanation::{CaveatResult, Condition, ExplainedCall, Step, Verdict};
 use crate::engine::plan::{CallPlan, Operand, SubjectKind};
 use crate::model::{ObjectRef, RelationName, TupleFilter, limits};
 use crate::mutant::Mutant;
@@ -281,9 +281,9 @@ impl Evaluation<'_> {
             context: CaveatContext::from_map(given).expect("values of a context make a context"),
             missing: if let Some(CaveatResult::Missing(names)) = &result { names.clone() } else { Vec::new() },
         });
-        let proof = CallProof { call: call.call.to_string(), values, result, verdict };
-        if builder.take_room(proof.to_string().len()) {
-            steps.push(Step { exclusions: 0, tuple: None, proof: None, call: Some(proof) });
+        let explained = ExplainedCall { call: call.call.to_string(), values, result, verdict };
+        if builder.take_room(explained.to_string().len()) {
+            steps.push(Step { exclusions: 0, tuple: None, derivation: None, call: Some(explained) });
         }
         Ok((steps, condition))
     }
@@ -322,7 +322,12 @@ impl Evaluation<'_> {
                 None => subject.to_string(),
             });
             if builder.take_room(row.tuple.text_bytes()) {
-                steps.push(Step { exclusions: 0, tuple: Some(self.reader.explain(row)?), proof: None, call: None });
+                steps.push(Step {
+                    exclusions: 0,
+                    tuple: Some(self.reader.explain(row)?),
+                    derivation: None,
+                    call: None,
+                });
             }
         }
         Ok((values, is_marked))

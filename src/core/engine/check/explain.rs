@@ -1,6 +1,6 @@
 //! Builds the explanation of a check after the decision: evaluates the same permissions again, whose values are mostly
 //! cached, and keeps only the operands and relationships that decided each value. A *node* is a relation or permission
-//! of one object; a `Proof` explains one node.
+//! of one object; a `Derivation` explains one node.
 //!
 //! If one operand suffices and is true, only that operand is shown; if all are needed or none sufficed, all are. Nodes
 //! and depth are limited; no node is shown twice, which cuts cycles.
@@ -19,7 +19,7 @@ use super::evaluation::Evaluation;
 use super::node::{Node, TruthBound};
 use crate::engine::CheckError;
 use crate::engine::budget::Budget;
-use crate::engine::explanation::{Condition, Explanation, ExplanationLimits, Proof, Step, Verdict};
+use crate::engine::explanation::{Condition, Derivation, Explanation, ExplanationLimits, Step, Verdict};
 use crate::engine::plan::{Arrow, Body, Edge, Expr, MemberId, RelationPlan};
 use crate::model::limits::{EXPLAIN_LEVELS, VALUES_PER_SET};
 use crate::model::{
@@ -131,19 +131,19 @@ impl<'a> Evaluation<'a> {
         let root = Node { member, object: self.reader.objects.intern(object), mode: TruthBound::Certain };
         let mut builder = ExplanationBuilder::new(explanation_limits);
         let mut root = match self.decide(member, object, budget) {
-            Ok(_) => self.proof(root, verdict, &mut builder),
+            Ok(_) => self.derivation(root, verdict, &mut builder),
             Err(_) => {
                 builder.truncated = true;
-                self.bare_proof(root, verdict)
+                self.bare_derivation(root, verdict)
             }
         };
         builder.complete(&mut root);
         Explanation { root, truncated: builder.truncated, suspended: None }
     }
 
-    fn bare_proof(&self, node: Node, verdict: Verdict) -> Proof {
+    fn bare_derivation(&self, node: Node, verdict: Verdict) -> Derivation {
         let member = self.reader.plan.member(node.member);
-        Proof {
+        Derivation {
             resource: self.reader.resource(node),
             permission: member.name.clone(),
             is_relation: matches!(member.body, Body::Relation(_)),
@@ -154,37 +154,43 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// The proof of a node, if there is room for it.
-    fn proof_within(&mut self, node: Node, builder: &mut ExplanationBuilder) -> Result<Option<Proof>, CheckError> {
+    /// The derivation of a node, if there is room for it.
+    fn derivation_within(
+        &mut self,
+        node: Node,
+        builder: &mut ExplanationBuilder,
+    ) -> Result<Option<Derivation>, CheckError> {
         if builder.nodes_left == 0 || builder.depth == EXPLAIN_LEVELS {
             builder.truncated = true;
             return Ok(None);
         }
         let verdict = self.value(node)?;
-        Ok(Some(self.proof(node, verdict, builder)))
+        Ok(Some(self.derivation(node, verdict, builder)))
     }
 
-    fn proof(&mut self, node: Node, verdict: Verdict, builder: &mut ExplanationBuilder) -> Proof {
+    fn derivation(&mut self, node: Node, verdict: Verdict, builder: &mut ExplanationBuilder) -> Derivation {
         builder.nodes_left = builder.nodes_left.saturating_sub(1);
-        let mut proof = self.bare_proof(node, verdict);
+        let mut derivation = self.bare_derivation(node, verdict);
         if let Visit::Repeated(condition) = builder.begin(node) {
-            proof.shown_before = true;
-            proof.condition = condition.map(|condition| builder.write(condition));
-            return proof;
+            derivation.shown_before = true;
+            derivation.condition = condition.map(|condition| builder.write(condition));
+            return derivation;
         }
         if self.knowledge.subject.is(node) {
-            return proof;
+            return derivation;
         }
         builder.depth += 1;
         let was_open = std::mem::replace(&mut builder.is_open, verdict == Verdict::Open);
         match self.steps(node, verdict, builder) {
-            Ok((steps, condition)) => (proof.steps, proof.condition) = (steps, builder.finish(node, condition)),
+            Ok((steps, condition)) => {
+                (derivation.steps, derivation.condition) = (steps, builder.finish(node, condition))
+            }
             // An evaluation must not be used again after an error, so the explanation ends here.
             Err(_) => (builder.nodes_left, builder.truncated) = (0, true),
         }
         builder.is_open = was_open;
         builder.depth -= 1;
-        proof
+        derivation
     }
 
     fn steps(
@@ -250,11 +256,11 @@ impl<'a> Evaluation<'a> {
                 builder,
             ),
             Edge::Member(member) => {
-                let Some(proof) = self.proof_within(at.beside(*member), builder)? else {
+                let Some(derivation) = self.derivation_within(at.beside(*member), builder)? else {
                     return Ok((Vec::new(), None));
                 };
-                let condition = proof.condition.clone();
-                Ok((vec![Step { exclusions: 0, tuple: None, proof: Some(proof), call: None }], condition))
+                let condition = derivation.condition.clone();
+                Ok((vec![Step { exclusions: 0, tuple: None, derivation: Some(derivation), call: None }], condition))
             }
         }
     }
@@ -467,17 +473,17 @@ impl<'a> Evaluation<'a> {
         }
         builder.nodes_left = builder.nodes_left.saturating_sub(1);
         builder.bytes_left = builder.bytes_left.saturating_sub(bytes);
-        let proof = match next {
-            Some(next) if tuple.verdict != Verdict::False => self.proof_within(next, builder)?,
+        let derivation = match next {
+            Some(next) if tuple.verdict != Verdict::False => self.derivation_within(next, builder)?,
             Some(_) | None => None,
         };
-        let below = proof.as_ref().and_then(|proof| proof.condition.clone());
+        let below = derivation.as_ref().and_then(|derivation| derivation.condition.clone());
         // If the tuple leads to a denial whatever the caveats result in, the tuple's own caveat had no influence.
         if (led != Verdict::False || below.is_some()) && show.shows_condition(verdict) {
             let own = tuple.caveat.as_ref().filter(|_| !tuple.expired).map(Condition::of);
             shown.conditions.extend(Condition::join(own.into_iter().chain(below), " && "));
         }
-        shown.steps.push(Step { exclusions: 0, tuple: Some(tuple), proof, call: None });
+        shown.steps.push(Step { exclusions: 0, tuple: Some(tuple), derivation, call: None });
         Ok(if show.is_alone() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     }
 
@@ -508,7 +514,7 @@ fn exactly(key: &TupleKey) -> TupleFilter {
 
 // An explanation under construction: how much room is left, and which nodes already have a condition.
 //
-// Invariant: in a finished explanation, every open proof has a condition. Clients read there which parameters it
+// Invariant: in a finished explanation, every open derivation has a condition. Clients read there which parameters it
 // depends on.
 
 /// The room that is left, and the nodes that were begun.
@@ -580,38 +586,38 @@ impl ExplanationBuilder {
         condition
     }
 
-    /// Gives a condition to the open proofs that have none: those that lead back to an unfinished node, and those whose
+    /// Gives a condition to the open derivations that have none: those that lead back to an unfinished node, and those whose
     /// own steps were cut.
-    pub(super) fn complete(&mut self, root: &mut Proof) {
+    pub(super) fn complete(&mut self, root: &mut Derivation) {
         let mut known = SharedConditions::new();
         collect(root, &mut known);
         self.fill(root, &mut known);
     }
 
-    fn fill(&mut self, proof: &mut Proof, known: &mut SharedConditions) {
-        for below in proof.steps.iter_mut().filter_map(|step| step.proof.as_mut()) {
+    fn fill(&mut self, derivation: &mut Derivation, known: &mut SharedConditions) {
+        for below in derivation.steps.iter_mut().filter_map(|step| step.derivation.as_mut()) {
             self.fill(below, known);
         }
-        if proof.verdict != Verdict::Open || proof.condition.is_some() {
+        if derivation.verdict != Verdict::Open || derivation.condition.is_some() {
             return;
         }
-        let key = (proof.resource.clone(), proof.permission.clone());
-        let mut below = proof.steps.iter().filter_map(|step| step.proof.as_ref()?.condition.as_ref());
+        let key = (derivation.resource.clone(), derivation.permission.clone());
+        let mut below = derivation.steps.iter().filter_map(|step| step.derivation.as_ref()?.condition.as_ref());
         let found = known.get(&key).or_else(|| below.next()).cloned();
         let condition = self.write(found.unwrap_or_else(|| Condition::cut(String::new())));
         known.entry(key).or_insert_with(|| condition.clone());
-        proof.condition = Some(condition);
+        derivation.condition = Some(condition);
     }
 }
 
-fn collect(proof: &Proof, known: &mut SharedConditions) {
-    if let Some(condition) = &proof.condition {
-        known.entry((proof.resource.clone(), proof.permission.clone())).or_insert_with(|| condition.clone());
+fn collect(derivation: &Derivation, known: &mut SharedConditions) {
+    if let Some(condition) = &derivation.condition {
+        known.entry((derivation.resource.clone(), derivation.permission.clone())).or_insert_with(|| condition.clone());
     }
-    proof.steps.iter().filter_map(|step| step.proof.as_ref()).for_each(|below| collect(below, known));
+    derivation.steps.iter().filter_map(|step| step.derivation.as_ref()).for_each(|below| collect(below, known));
 }
 
-// Finds what an allowed node depends on among the nodes that were found to be allowed before it. A proof that uses
+// Finds what an allowed node depends on among the nodes that were found to be allowed before it. A derivation that uses
 // only those has no cycle.
 
 impl<'a> Evaluation<'a> {
@@ -677,9 +683,9 @@ impl<'a> Evaluation<'a> {
             let known =
                 |node| knowledge.subject.is(node) || knowledge.memo.rank(node).is_some_and(|known| known < rank);
             if way.open().is_some_and(known) {
-                some = true
+                some = true;
             } else {
-                missing = true
+                missing = true;
             }
             ControlFlow::Continue(())
         })?;

@@ -10,7 +10,7 @@ use std::collections::{BTreeSet, HashMap};
 use super::node::TruthBound;
 use crate::caveat::{CaveatContext, CaveatOutcome};
 use crate::engine::budget::Meter;
-use crate::engine::explanation::{CaveatProof, CaveatResult, TupleProof, Verdict};
+use crate::engine::explanation::{CaveatResult, ExplainedCaveat, ExplainedTuple, Verdict};
 use crate::engine::plan::Plan;
 use crate::engine::{CheckContext, CheckError};
 use crate::model::{CaveatUse, Qualifiers, TimeBounds, TimestampMs};
@@ -145,11 +145,11 @@ impl<'a> QualifierEvaluator<'a> {
     }
 
     /// A tuple as an explanation shows it.
-    pub(super) fn explain(&mut self, row: TupleRow, meter: &mut Meter) -> Result<TupleProof, CheckError> {
+    pub(super) fn explain(&mut self, row: TupleRow, meter: &mut Meter) -> Result<ExplainedTuple, CheckError> {
         let verdict = self.evaluate(&row.tuple.qualifiers, meter)?;
         let caveat = row.tuple.qualifiers.caveat.as_ref();
         let caveat = caveat.map(|caveat| self.explain_caveat(caveat, meter)).transpose()?;
-        Ok(TupleProof {
+        Ok(ExplainedTuple {
             written_at: row.written_at,
             expires_at: row.tuple.qualifiers.expires_at,
             expired: verdict.is_none(),
@@ -159,7 +159,7 @@ impl<'a> QualifierEvaluator<'a> {
         })
     }
 
-    fn explain_caveat(&self, caveat: &CaveatUse, meter: &mut Meter) -> Result<CaveatProof, CheckError> {
+    fn explain_caveat(&self, caveat: &CaveatUse, meter: &mut Meter) -> Result<ExplainedCaveat, CheckError> {
         let result = match self.run_caveat(caveat, meter)? {
             Ok(CaveatOutcome::True) => CaveatResult::True,
             Ok(CaveatOutcome::False) => CaveatResult::False,
@@ -171,7 +171,7 @@ impl<'a> QualifierEvaluator<'a> {
         let known = stored.merge(&self.check_context.context);
         let parameters = compiled.into_iter().flat_map(|caveat| caveat.parameters().keys());
         let values = parameters.filter_map(|name| Some((name.clone(), known.get(name)?.clone())));
-        Ok(CaveatProof {
+        Ok(ExplainedCaveat {
             name: caveat.name.clone(),
             expression: compiled.map(|caveat| caveat.expression().to_owned()).unwrap_or_default(),
             context: CaveatContext::from_map(values.collect()).expect("values of a context make a context"),

@@ -18,7 +18,7 @@ use super::reverse_scan::{MAX_CONTEXT_BYTES, NamedObjects, REVERSE_SCAN_THRESHOL
 use super::upward_walk::UpwardWalks;
 use crate::engine::CheckError;
 use crate::engine::budget::Meter;
-use crate::engine::explanation::{TupleProof, Verdict};
+use crate::engine::explanation::{ExplainedTuple, Verdict};
 use crate::engine::plan::{Arrow, Body, MemberId, Plan, ReachSet, RelationPlan, TypeId};
 use crate::model::{ObjectRef, Qualifiers, RelationName, SubjectFilter, SubjectRef, Tuple, TupleFilter, TupleKey};
 use crate::store::{Probe, StoreError, SubjectRow, TupleReader, TupleRow};
@@ -223,7 +223,7 @@ impl<'a> Reader<'a> {
     }
 
     /// A tuple as an explanation shows it.
-    pub(super) fn explain(&mut self, row: TupleRow) -> Result<TupleProof, CheckError> {
+    pub(super) fn explain(&mut self, row: TupleRow) -> Result<ExplainedTuple, CheckError> {
         self.conditions.explain(row, &mut self.meter)
     }
 

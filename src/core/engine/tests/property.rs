@@ -24,8 +24,8 @@ use crate::engine::{
     BatchContext, CancelToken, LookupBudget, Plan, ResourceLookup, ResourceQuery, SubjectLookup, SubjectQuery,
 };
 use crate::engine::{
-    Budget, CheckContext, CheckError, CheckItem, CheckOutcome, Explanation, ExplanationLimits, Proof, Step, Verdict,
-    check, check_bulk, explain,
+    Budget, CheckContext, CheckError, CheckItem, CheckOutcome, Derivation, Explanation, ExplanationLimits, Step,
+    Verdict, check, check_bulk, explain,
 };
 use crate::graph::RelationSet;
 use crate::model::{
@@ -301,21 +301,21 @@ fn verify_explanation(
     if explanation.truncated { Ok(()) } else { grounded(&explanation.root, &item.subject, &mut Vec::new()) }
 }
 
-/// Whether every path of an allowed proof ends at a relationship that names the subject, or at the subject itself. A
+/// Whether every path of an allowed derivation ends at a relationship that names the subject, or at the subject itself. A
 /// permission may depend on what is written to it.
-fn grounded(proof: &Proof, subject: &SubjectRef, path: &mut Vec<(ObjectMember, bool)>) -> Result<(), String> {
-    let spot = ((proof.resource.clone(), proof.permission.clone()), proof.is_relation);
-    let itself = subject.object == proof.resource && subject.relation.as_ref() == Some(&proof.permission);
-    if proof.verdict != Verdict::True || itself {
+fn grounded(derivation: &Derivation, subject: &SubjectRef, path: &mut Vec<(ObjectMember, bool)>) -> Result<(), String> {
+    let spot = ((derivation.resource.clone(), derivation.permission.clone()), derivation.is_relation);
+    let itself = subject.object == derivation.resource && subject.relation.as_ref() == Some(&derivation.permission);
+    if derivation.verdict != Verdict::True || itself {
         return Ok(());
     }
     if path.contains(&spot) {
         return Err(format!("{spot:?} rests on itself"));
     }
-    if proof.shown_before {
+    if derivation.shown_before {
         return Ok(());
     }
-    if proof.is_relation && proof.steps.is_empty() {
+    if derivation.is_relation && derivation.steps.is_empty() {
         return Err(format!("{spot:?} rests on nothing"));
     }
     path.push(spot);
@@ -325,8 +325,8 @@ fn grounded(proof: &Proof, subject: &SubjectRef, path: &mut Vec<(ObjectMember, b
     let fails = |step: &Step| {
         step.call.as_ref().is_some_and(|it| it.verdict != Verdict::True)
             || step.tuple.as_ref().is_some_and(|it| it.verdict != Verdict::True)
-            || step.proof.as_ref().is_some_and(|it| it.verdict != Verdict::True)
-            || (step.proof.is_none()
+            || step.derivation.as_ref().is_some_and(|it| it.verdict != Verdict::True)
+            || (step.derivation.is_none()
                 && step
                     .tuple
                     .as_ref()
@@ -335,11 +335,11 @@ fn grounded(proof: &Proof, subject: &SubjectRef, path: &mut Vec<(ObjectMember, b
     // Every step outside of exclusions must hold. A step that is excluded twice need not, like `c` in `a - ((b - c) - d)`,
     // but is followed if it does.
     let is_support = |step: &Step| step.exclusions == 0 || !(step.is_excluded() || fails(step));
-    for step in proof.steps.iter().filter(|step| is_support(step) && !is_value(step)) {
+    for step in derivation.steps.iter().filter(|step| is_support(step) && !is_value(step)) {
         if let Some(call) = step.call.as_ref().filter(|call| call.verdict != Verdict::True) {
             return Err(format!("{call:?} does not hold"));
         }
-        match (&step.tuple, &step.proof) {
+        match (&step.tuple, &step.derivation) {
             (Some(tuple), _) if tuple.verdict != Verdict::True => return Err(format!("{tuple:?} does not count")),
             (Some(tuple), None) if tuple.key.subject.object.object_type != subject.object.object_type => {
                 return Err(format!("{tuple:?} names somebody else"));

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use crate::engine::ExplanationLimits;
 use crate::engine::testbed::{Fixture, SchemaText, all, and, any, computed, minus, or, tuple};
-use crate::engine::{CheckItem, Explanation, Proof, Verdict, explain};
+use crate::engine::{CheckItem, Derivation, Explanation, Verdict, explain};
 
 fn bench(tuples: &[&str]) -> Fixture {
     let schema = SchemaText::with_users()
@@ -40,7 +40,7 @@ fn ask(bench: &Fixture, query: &str, max_nodes: usize) -> Explanation {
 
 fn draw(explanation: &Explanation) -> String {
     let mut text = String::new();
-    draw_proof(&explanation.root, "", 0, &mut text);
+    draw_derivation(&explanation.root, "", 0, &mut text);
     if explanation.truncated {
         text.push_str("...\n");
     }
@@ -55,18 +55,18 @@ fn mark(verdict: Verdict) -> char {
     }
 }
 
-fn draw_proof(proof: &Proof, prefix: &str, depth: usize, text: &mut String) {
+fn draw_derivation(derivation: &Derivation, prefix: &str, depth: usize, text: &mut String) {
     let indent = "  ".repeat(depth);
-    let mark = mark(proof.verdict);
-    write!(text, "{indent}{prefix}{mark} {}#{}", proof.resource, proof.permission).unwrap();
-    if proof.shown_before {
+    let mark = mark(derivation.verdict);
+    write!(text, "{indent}{prefix}{mark} {}#{}", derivation.resource, derivation.permission).unwrap();
+    if derivation.shown_before {
         text.push_str(" (above)");
     }
-    if let Some(condition) = &proof.condition {
+    if let Some(condition) = &derivation.condition {
         write!(text, " [{}]", condition.expression).unwrap();
     }
     text.push('\n');
-    for step in &proof.steps {
+    for step in &derivation.steps {
         let mut depth = depth + 1;
         let prefix = if step.is_excluded() { "not " } else { "" };
         if let Some(tuple) = &step.tuple {
@@ -76,8 +76,8 @@ fn draw_proof(proof: &Proof, prefix: &str, depth: usize, text: &mut String) {
             writeln!(text, "{indent}{prefix}{mark} {} @{}{expired}", tuple.key, tuple.written_at).unwrap();
             depth += 1;
         }
-        if let Some(proof) = &step.proof {
-            draw_proof(proof, if step.tuple.is_some() { "" } else { prefix }, depth, text);
+        if let Some(derivation) = &step.derivation {
+            draw_derivation(derivation, if step.tuple.is_some() { "" } else { prefix }, depth, text);
         }
     }
 }
@@ -236,9 +236,9 @@ fn a_step_that_was_shown_before_keeps_its_condition() {
 
 #[test]
 fn conditional_steps_keep_a_condition_in_a_truncated_explanation() {
-    fn all_say_so(proof: &Proof) -> bool {
-        let below = proof.steps.iter().filter_map(|step| step.proof.as_ref());
-        (proof.verdict != Verdict::Open || proof.condition.is_some()) && { below }.all(all_say_so)
+    fn all_say_so(derivation: &Derivation) -> bool {
+        let below = derivation.steps.iter().filter_map(|step| step.derivation.as_ref());
+        (derivation.verdict != Verdict::Open || derivation.condition.is_some()) && { below }.all(all_say_so)
     }
     let bench = bench(&[
         "doc:x#par@doc:y",

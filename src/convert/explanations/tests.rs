@@ -8,7 +8,7 @@ use proptest::test_runner::RngSeed;
 use prost::Message as _;
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::{
-    CallProof, CaveatProof, CaveatResult, Condition, Explanation, Proof, Step, TupleProof, Verdict,
+    CaveatResult, Condition, Derivation, ExplainedCall, ExplainedCaveat, ExplainedTuple, Explanation, Step, Verdict,
 };
 use quorate_core::model::{
     KeyBinding, ObjectRef, RelationName, Revision, SubjectRef, SuspensionStart, TimestampMs, TupleKey, TypeName, limits,
@@ -18,7 +18,7 @@ use quorate_wire::authzed::v1::check_debug_trace::{PermissionType, Permissionshi
 
 use super::*;
 
-const FORMS: [ProofForm; 3] = [ProofForm::Trace, ProofForm::Typed, ProofForm::Json];
+const FORMS: [ExplanationForm; 3] = [ExplanationForm::Trace, ExplanationForm::Typed, ExplanationForm::Json];
 
 /// The object and the relation of `type:id#relation`.
 fn userset(text: &str) -> (ObjectRef, RelationName) {
@@ -27,46 +27,54 @@ fn userset(text: &str) -> (ObjectRef, RelationName) {
     (ObjectRef::new(object_type, id).expect("valid"), RelationName::new(relation).expect("valid"))
 }
 
-fn proof(query: &str, verdict: Verdict, steps: Vec<Step>) -> Proof {
+fn derivation(query: &str, verdict: Verdict, steps: Vec<Step>) -> Derivation {
     let (resource, permission) = userset(query);
     let is_relation = permission.as_str() != "view";
-    Proof { resource, permission, is_relation, verdict, condition: None, shown_before: false, steps }
+    Derivation { resource, permission, is_relation, verdict, condition: None, shown_before: false, steps }
 }
 
-fn with_context(proof: Proof, json: &str) -> Proof {
+fn with_context(derivation: Derivation, json: &str) -> Derivation {
     let context = CaveatContext::from_json_text(json).expect("valid");
-    let missing = if proof.verdict == Verdict::Open { vec!["inside".into()] } else { Vec::new() };
-    Proof { condition: Some(Condition { name: "here".into(), expression: "inside".into(), context, missing }), ..proof }
+    let missing = if derivation.verdict == Verdict::Open { vec!["inside".into()] } else { Vec::new() };
+    Derivation {
+        condition: Some(Condition { name: "here".into(), expression: "inside".into(), context, missing }),
+        ..derivation
+    }
 }
 
-fn tuple(text: &str, result: Option<CaveatResult>) -> Option<TupleProof> {
+fn tuple(text: &str, result: Option<CaveatResult>) -> Option<ExplainedTuple> {
     let (resource, subject) = text.split_once('@').expect("a subject");
     let (resource, relation) = userset(resource);
     let (subject, subject_relation) = subject.split_once('#').unwrap_or((subject, ""));
     let (subject_type, id) = subject.split_once(':').expect("an object");
     let subject = SubjectRef::new(subject_type, id, subject_relation).expect("valid");
     let context = CaveatContext::from_json_text(r#"{"stored":"secret"}"#).expect("valid");
-    Some(TupleProof {
+    Some(ExplainedTuple {
         key: TupleKey { resource, relation, subject },
         written_at: Revision::new(17),
         expires_at: Some(TimestampMs(2500)),
         expired: false,
-        caveat: result.map(|result| CaveatProof { name: "here".into(), expression: "inside".into(), context, result }),
+        caveat: result.map(|result| ExplainedCaveat {
+            name: "here".into(),
+            expression: "inside".into(),
+            context,
+            result,
+        }),
         verdict: Verdict::True,
     })
 }
 
-fn step(tuple: Option<TupleProof>, proof: Option<Proof>) -> Step {
-    Step { exclusions: 0, tuple, proof, call: None }
+fn step(tuple: Option<ExplainedTuple>, derivation: Option<Derivation>) -> Step {
+    Step { exclusions: 0, tuple, derivation, call: None }
 }
 
 fn call(text: &str, value: &str, exclusions: u32) -> Step {
     let result = Some(CaveatResult::False);
-    let call = CallProof { call: text.into(), values: vec![value.into()], result, verdict: Verdict::False };
-    Step { exclusions, tuple: None, proof: None, call: Some(call) }
+    let call = ExplainedCall { call: text.into(), values: vec![value.into()], result, verdict: Verdict::False };
+    Step { exclusions, tuple: None, derivation: None, call: Some(call) }
 }
 
-fn whole(root: Proof) -> Explanation {
+fn whole(root: Derivation) -> Explanation {
     Explanation { root, truncated: false, suspended: None }
 }
 
@@ -76,10 +84,10 @@ fn bound_to(types: &[&str]) -> KeyBinding {
 }
 
 /// What a node answers.
-fn served(explanation: &Explanation, binding: &KeyBinding, form: ProofForm) -> wire::DebugInformation {
+fn served(explanation: &Explanation, binding: &KeyBinding, form: ExplanationForm) -> wire::DebugInformation {
     let subject = SubjectRef::new("user", "b", "").expect("valid");
     let message = from_explanation(explanation, &subject, Duration::from_millis(1500));
-    ProofRecipient { binding, form }.debug_information(message, "definition user {}".to_owned())
+    ExplanationRecipient { binding, form }.debug_information(message, "definition user {}".to_owned())
 }
 
 fn below(trace: &wire::CheckDebugTrace) -> &[wire::CheckDebugTrace] {
@@ -96,7 +104,7 @@ fn sources(trace: &wire::CheckDebugTrace) -> Vec<String> {
 
 /// The sources that a key with this binding gets. Asserts that no form has the word `secret`, and that an edge
 /// answers as a node does.
-fn redacted_sources(root: Proof, binding: &KeyBinding) -> Vec<String> {
+fn redacted_sources(root: Derivation, binding: &KeyBinding) -> Vec<String> {
     let explanation = whole(root);
     let unbound = KeyBinding::unlimited();
     let has_secret = |debug: &wire::DebugInformation| {
@@ -106,24 +114,24 @@ fn redacted_sources(root: Proof, binding: &KeyBinding) -> Vec<String> {
     for form in FORMS {
         let from_node = served(&explanation, binding, form);
         assert!(has_secret(&served(&explanation, &unbound, form)) && !has_secret(&from_node), "{from_node:?}");
-        let client = ProofRecipient { binding, form };
+        let client = ExplanationRecipient { binding, form };
         for edge_key in [&unbound, binding] {
             assert_eq!(client.relay(served(&explanation, edge_key, client.upstream_form())), from_node);
         }
     }
-    sources(&served(&explanation, binding, ProofForm::Trace).check.expect("given"))
+    sources(&served(&explanation, binding, ExplanationForm::Trace).check.expect("given"))
 }
 
 #[test]
 fn a_trace_names_its_relationships_and_when_they_were_written() {
     let leaf = step(tuple("document:a#viewer@user:b", Some(CaveatResult::Missing(vec!["inside".into()]))), None);
-    let friends = proof("user:c#friend", Verdict::False, Vec::new());
+    let friends = derivation("user:c#friend", Verdict::False, Vec::new());
     let led = step(tuple("document:a#viewer@user:c#friend", None), Some(friends));
-    let viewer = with_context(proof("document:a#viewer", Verdict::Open, vec![leaf, led]), r#"{"n":1}"#);
-    let banned = Step { exclusions: 1, ..step(None, Some(proof("document:a#banned", Verdict::True, Vec::new()))) };
-    let root = proof("document:a#view", Verdict::False, vec![step(None, Some(viewer)), banned]);
+    let viewer = with_context(derivation("document:a#viewer", Verdict::Open, vec![leaf, led]), r#"{"n":1}"#);
+    let banned = Step { exclusions: 1, ..step(None, Some(derivation("document:a#banned", Verdict::True, Vec::new()))) };
+    let root = derivation("document:a#view", Verdict::False, vec![step(None, Some(viewer)), banned]);
     let information =
-        served(&Explanation { truncated: true, ..whole(root) }, &KeyBinding::unlimited(), ProofForm::Trace);
+        served(&Explanation { truncated: true, ..whole(root) }, &KeyBinding::unlimited(), ExplanationForm::Trace);
     assert_eq!((information.schema_used.as_str(), typed_explanation(&information)), ("definition user {}", None));
     let root = information.check.expect("given");
     assert_eq!((root.result(), root.permission_type()), (Permissionship::NoPermission, PermissionType::Permission));
@@ -150,9 +158,10 @@ fn a_trace_names_its_relationships_and_when_they_were_written() {
 #[test]
 fn suspensions_calls_and_repetitions_have_their_notes() {
     let steps = vec![call("same(name)", "name is \"a; b\"", 1), call("late()", "now is 3", 2)];
-    let root = Proof { shown_before: true, ..proof("document:a#view", Verdict::False, steps) };
+    let root = Derivation { shown_before: true, ..derivation("document:a#view", Verdict::False, steps) };
     let suspended = Some(SuspensionStart { index: Revision::new(9), time: TimestampMs(61_500) });
-    let trace = served(&Explanation { suspended, ..whole(root) }, &KeyBinding::unlimited(), ProofForm::Trace).check;
+    let trace =
+        served(&Explanation { suspended, ..whole(root) }, &KeyBinding::unlimited(), ExplanationForm::Trace).check;
     let expected = "quorate:user:b is suspended since 1970-01-01T00:01:01Z (index 9); \
                     unless same(name): false (name is \"a;\\u0020b\"); late(): false (now is 3); shown before";
     assert_eq!(trace.expect("given").source, expected);
@@ -162,14 +171,14 @@ fn suspensions_calls_and_repetitions_have_their_notes() {
 fn the_deepest_proof_can_be_decoded_whatever_its_context_holds() {
     for levels in 0..12 {
         let json = format!(r#"{{"here":1,"deep":{}1{}}}"#, r#"{"a":"#.repeat(levels), "}".repeat(levels));
-        let mut root = with_context(proof("document:a#viewer", Verdict::True, Vec::new()), &json);
+        let mut root = with_context(derivation("document:a#viewer", Verdict::True, Vec::new()), &json);
         for _ in 1..limits::EXPLAIN_LEVELS {
-            root = proof("document:a#view", Verdict::True, vec![step(None, Some(root))]);
+            root = derivation("document:a#view", Verdict::True, vec![step(None, Some(root))]);
         }
         let explanation = whole(root);
-        assert!(typed_explanation(&served(&explanation, &KeyBinding::unlimited(), ProofForm::Typed)).is_some());
-        assert!(served(&explanation, &KeyBinding::unlimited(), ProofForm::Json).check.is_some(), "{levels}");
-        let debug_trace = Some(served(&explanation, &KeyBinding::unlimited(), ProofForm::Trace));
+        assert!(typed_explanation(&served(&explanation, &KeyBinding::unlimited(), ExplanationForm::Typed)).is_some());
+        assert!(served(&explanation, &KeyBinding::unlimited(), ExplanationForm::Json).check.is_some(), "{levels}");
+        let debug_trace = Some(served(&explanation, &KeyBinding::unlimited(), ExplanationForm::Trace));
         let item = wire::CheckBulkPermissionsResponseItem { debug_trace, ..Default::default() };
         let response = wire::check_bulk_permissions_pair::Response::Item(item);
         let pair = wire::CheckBulkPermissionsPair { response: Some(response), ..Default::default() };
@@ -188,13 +197,16 @@ fn attributes_of_the_subject_are_not_shown() {
     ];
     let expected =
         "quorate:not shown to this key; record:r#level@int:3 at 17 (here: true); same(subject.level, level): false";
-    assert_eq!(redacted_sources(proof("record:r#view", Verdict::False, steps), &bound_to(&["record"])), [expected]);
+    assert_eq!(
+        redacted_sources(derivation("record:r#view", Verdict::False, steps), &bound_to(&["record"])),
+        [expected]
+    );
 }
 
 #[test]
 fn nothing_of_another_type_is_left() {
-    let conditional = |query, steps| with_context(proof(query, Verdict::True, steps), r#"{"limit":"secret"}"#);
-    let back = proof("document:secret#viewer", Verdict::True, Vec::new());
+    let conditional = |query, steps| with_context(derivation(query, Verdict::True, steps), r#"{"limit":"secret"}"#);
+    let back = derivation("document:secret#viewer", Verdict::True, Vec::new());
     let members = vec![
         step(tuple("group:eng#member@user:secret", None), None),
         step(tuple("group:eng#member@document:secret#viewer", None), Some(back)),
@@ -202,7 +214,7 @@ fn nothing_of_another_type_is_left() {
     let group = step(tuple("document:a#banned@group:eng#member", None), Some(conditional("group:eng#member", members)));
     let banned = conditional("document:a#banned", vec![Step { exclusions: 1, ..group }]);
     // The second mention has no steps, but repeats the condition, with the values of the group's relationships.
-    let again = Proof { shown_before: true, ..conditional("document:a#banned", Vec::new()) };
+    let again = Derivation { shown_before: true, ..conditional("document:a#banned", Vec::new()) };
     let above_again = conditional("document:a#blocked", vec![step(None, Some(again))]);
     let root = conditional("document:a#view", vec![step(None, Some(banned)), step(None, Some(above_again))]);
     let group_notes = "quorate:document:a#banned@group:eng#member at 17; excludes; not shown to this key";
@@ -212,13 +224,14 @@ fn nothing_of_another_type_is_left() {
 
 #[test]
 fn an_edge_passes_no_unredacted_trace_to_a_bound_key() {
-    let viewer = proof("document:a#viewer", Verdict::True, vec![step(tuple("document:a#viewer@user:b", None), None)]);
-    let root = with_context(proof("document:a#view", Verdict::True, vec![step(None, Some(viewer))]), r#"{"n":1}"#);
+    let viewer =
+        derivation("document:a#viewer", Verdict::True, vec![step(tuple("document:a#viewer@user:b", None), None)]);
+    let root = with_context(derivation("document:a#view", Verdict::True, vec![step(None, Some(viewer))]), r#"{"n":1}"#);
     let unbound = KeyBinding::unlimited();
-    let trace = served(&whole(root), &unbound, ProofForm::Trace);
+    let trace = served(&whole(root), &unbound, ExplanationForm::Trace);
     for form in FORMS {
-        assert_eq!(ProofRecipient { binding: &unbound, form }.relay(trace.clone()), trace);
-        let relayed = ProofRecipient { binding: &bound_to(&["document"]), form }.relay(trace.clone());
+        assert_eq!(ExplanationRecipient { binding: &unbound, form }.relay(trace.clone()), trace);
+        let relayed = ExplanationRecipient { binding: &bound_to(&["document"]), form }.relay(trace.clone());
         assert_eq!(relayed.check, None);
     }
 }
@@ -226,11 +239,11 @@ fn an_edge_passes_no_unredacted_trace_to_a_bound_key() {
 #[test]
 fn a_form_is_read_as_it_was_asked_for() {
     for form in FORMS {
-        assert_eq!(ProofForm::from_metadata(form.request(wire::ReadSchemaRequest {}).metadata()), form);
+        assert_eq!(ExplanationForm::from_metadata(form.request(wire::ReadSchemaRequest {}).metadata()), form);
     }
 }
 
-/// The shape of a proof: which of its objects a key for documents may read.
+/// The shape of a derivation: which of its objects a key for documents may read.
 #[derive(Debug, Clone)]
 struct Shape {
     is_foreign: bool,
@@ -255,7 +268,7 @@ fn shapes() -> impl Strategy<Value = Shape> {
     })
 }
 
-/// Makes a proof of a shape, in which all that the key may not read has the word `secret`.
+/// Makes a derivation of a shape, in which all that the key may not read has the word `secret`.
 #[derive(Default)]
 struct Marker {
     /// The relationships that the key may read.
@@ -263,8 +276,8 @@ struct Marker {
 }
 
 impl Marker {
-    /// The proof, and whether its condition may repeat a value that the key may not read.
-    fn proof(&mut self, shape: &Shape, is_hidden: bool) -> (Proof, bool) {
+    /// The derivation, and whether its condition may repeat a value that the key may not read.
+    fn derivation(&mut self, shape: &Shape, is_hidden: bool) -> (Derivation, bool) {
         let hides_steps = is_hidden || shape.is_foreign;
         let mut repeats_secret = hides_steps || (shape.steps.is_empty() && shape.has_condition);
         let mut steps = Vec::new();
@@ -283,13 +296,13 @@ impl Marker {
                     text
                 }
             };
-            let below = below.as_ref().map(|below| self.proof(below, hides_steps));
+            let below = below.as_ref().map(|below| self.derivation(below, hides_steps));
             repeats_secret |= *is_foreign || below.as_ref().is_some_and(|(_, repeats)| *repeats);
-            steps.push(step(tuple(&text, None), below.map(|(proof, _)| proof)));
+            steps.push(step(tuple(&text, None), below.map(|(derivation, _)| derivation)));
         }
         let object_type = if shape.is_foreign { "group" } else { "document" };
         let made =
-            proof(&format!("{object_type}:{}#view", if is_hidden { "secret" } else { "a" }), Verdict::True, steps);
+            derivation(&format!("{object_type}:{}#view", if is_hidden { "secret" } else { "a" }), Verdict::True, steps);
         let context = if repeats_secret { r#"{"limit":"secret"}"# } else { r#"{"limit":1}"# };
         (if shape.has_condition { with_context(made, context) } else { made }, repeats_secret)
     }
@@ -301,10 +314,10 @@ proptest! {
     #[test]
     fn a_bound_key_gets_all_of_its_own_relationships_and_nothing_else(shape in shapes()) {
         let mut marker = Marker::default();
-        let (below, _) = marker.proof(&shape, false);
+        let (below, _) = marker.derivation(&shape, false);
         // `redacted_sources` demands that there is something to hide.
         let steps = vec![step(None, Some(below)), step(tuple("user:b#level@string:secret", None), None)];
-        let shown = redacted_sources(proof("document:a#view", Verdict::True, steps), &bound_to(&["document"])).join("\n");
+        let shown = redacted_sources(derivation("document:a#view", Verdict::True, steps), &bound_to(&["document"])).join("\n");
         for relationship in &marker.readable {
             prop_assert!(shown.contains(relationship), "{relationship} is missing in {shown}");
         }

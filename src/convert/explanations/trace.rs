@@ -8,18 +8,22 @@ use quorate_wire::authzed::v1::check_debug_trace::{PermissionType, Permissionshi
 use quorate_wire::authzed::v1::{CaveatEvalInfo, CheckDebugTrace, PartialCaveatInfo, SubjectReference};
 use quorate_wire::quorate::v1::{Explanation, Proof, ProofCondition, Verdict};
 
-use super::notes::{NOTE_DIVIDER, Note, ProofOutline};
+use super::notes::{ExplanationOutline, NOTE_DIVIDER, Note};
 
 /// The beginning of every source: clients show the part before the first colon as the origin of a trace.
 const ORIGIN: &str = "quorate:";
 
-/// The trace of an explanation; `None` if the message has no proof.
+/// The trace of an explanation; `None` if the message has no derivation.
 pub(super) fn to_trace(explanation: &Explanation) -> Option<CheckDebugTrace> {
-    let root = from_outline(&ProofOutline::from_explanation(explanation)?, explanation.subject.as_ref(), &mut 0);
+    let root = from_outline(&ExplanationOutline::from_explanation(explanation)?, explanation.subject.as_ref(), &mut 0);
     Some(CheckDebugTrace { duration: explanation.duration, ..root })
 }
 
-fn from_outline(outline: &ProofOutline<'_>, subject: Option<&SubjectReference>, last_id: &mut u32) -> CheckDebugTrace {
+fn from_outline(
+    outline: &ExplanationOutline<'_>,
+    subject: Option<&SubjectReference>,
+    last_id: &mut u32,
+) -> CheckDebugTrace {
     *last_id += 1;
     let trace_operation_id = last_id.to_string();
     let proof = outline.proof;

@@ -1,10 +1,10 @@
-//! Converts proofs (explanations of checks) for a client. The engine's types become a `quorate.v1.Explanation`,
+//! Converts explanations of checks for a client. The engine's types become a `quorate.v1.Explanation`,
 //! redaction removes the parts that the API key may not read, and the rest is sent as it is or as a debug trace of
 //! SpiceDB.
 //!
 //! Invariant: human-readable texts are generated last, from the redacted explanation, and no code here parses them.
 
-mod explanation;
+mod from_engine;
 mod notes;
 mod recipient;
 mod redaction;
@@ -12,6 +12,6 @@ mod redaction;
 mod tests;
 mod trace;
 
-pub use explanation::from_explanation;
-pub use notes::{Note, ProofOutline};
-pub use recipient::{ProofForm, ProofRecipient, typed_explanation};
+pub use from_engine::from_explanation;
+pub use notes::{ExplanationOutline, Note};
+pub use recipient::{ExplanationForm, ExplanationRecipient, typed_explanation};

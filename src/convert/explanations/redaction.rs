@@ -1,7 +1,7 @@
 //! Redacts the explanation of a check for an API key that is bound (limited) to some object types. Removes the steps at
 //! objects of other types, the attributes of other types, and the values that repeat either.
 //!
-//! A proof (a subtree of the explanation) at an object of another type keeps its verdict, and the relationship of the
+//! A derivation (a subtree of the explanation) at an object of another type keeps its verdict, and the relationship of the
 //! key's own type that leads to it. Redaction works on protobuf messages, since an edge gets explanations from a node,
 //! with the edge's own key. A part that names no type counts as of another type. The engine and the decoder of messages
 //! bound the depth.
@@ -48,7 +48,7 @@ fn redact_step(step: &mut ProofStep, binding: &KeyBinding) -> bool {
     step.redacted || had_values || is_redacted_below
 }
 
-/// A proof without steps, such as one that was shown before, has its condition from elsewhere in the explanation, perhaps
+/// A derivation without steps, such as one that was shown before, has its condition from elsewhere in the explanation, perhaps
 /// from removed steps. Removes the values of such conditions, and of those above them. Returns whether there were any.
 fn redact_copied_conditions(proof: &mut Proof) -> bool {
     let mut has_copy = proof.steps.is_empty() && proof.condition.is_some();
@@ -65,7 +65,7 @@ fn covers(binding: &KeyBinding, object: Option<&ObjectReference>) -> bool {
     object.is_some_and(|object| binding.covers(&object.object_type))
 }
 
-/// The context of a condition has the values that are stored with all relationships below the proof.
+/// The context of a condition has the values that are stored with all relationships below the derivation.
 fn remove_values(proof: &mut Proof) {
     if let Some(condition) = &mut proof.condition {
         condition.context = Some(prost_types::Struct::default());

@@ -1,6 +1,6 @@
-//! Prepares a proof (the explanation of a check) for one client: in the form that the request asks for, and redacted to
-//! the object types that the client's API key is bound to. Nodes and edges send every proof through a
-//! [`ProofRecipient`].
+//! Prepares the explanation of a check for one client: in the form that the request asks for, and redacted to
+//! the object types that the client's API key is bound to. Nodes and edges send every explanation through an
+//! [`ExplanationRecipient`].
 //!
 //! The typed forms (a `quorate.v1.Explanation` as protobuf or JSON) have no call of their own. They replace the debug
 //! trace in the calls that have one, so a key's scopes and bindings, minimum consistency levels, quotas and the audit
@@ -30,9 +30,9 @@ const JSON: &str = "json";
 const AS_PROTOBUF: &str = "quorate.v1.Explanation+base64";
 const AS_JSON: &str = "quorate.v1.Explanation+json";
 
-/// The form in which a request with tracing gets its proofs.
+/// The form in which a request with tracing gets its explanations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ProofForm {
+pub enum ExplanationForm {
     /// A trace of SpiceDB's protocol.
     Trace,
     /// A `quorate.v1.Explanation`, as protobuf in Base64.
@@ -41,7 +41,7 @@ pub enum ProofForm {
     Json,
 }
 
-impl ProofForm {
+impl ExplanationForm {
     /// The form that a request with this metadata asks for.
     pub fn from_metadata(metadata: &MetadataMap) -> Self {
         static PROOF_HEADER: HeaderName = HeaderName::from_static(metadata::PROOF);
@@ -85,29 +85,29 @@ fn carrier(encoding: &str, source: String) -> CheckDebugTrace {
     CheckDebugTrace { trace_operation_id: encoding.to_owned(), source, ..CheckDebugTrace::default() }
 }
 
-/// The client that proofs are for.
+/// The client that explanations are for.
 #[derive(Debug, Clone, Copy)]
-pub struct ProofRecipient<'a> {
+pub struct ExplanationRecipient<'a> {
     pub binding: &'a KeyBinding,
     /// The form that it asks for.
-    pub form: ProofForm,
+    pub form: ExplanationForm,
 }
 
-impl ProofRecipient<'_> {
+impl ExplanationRecipient<'_> {
     /// As much of an explanation as the key may read, in the requested form.
     pub fn debug_information(self, mut explanation: Explanation, schema_used: String) -> DebugInformation {
         redact(&mut explanation, self.binding);
         let check = match self.form {
-            ProofForm::Trace => to_trace(&explanation),
-            ProofForm::Typed => Some(carrier(AS_PROTOBUF, STANDARD.encode(explanation.encode_to_vec()))),
-            ProofForm::Json => to_json(&explanation).map(|json| carrier(AS_JSON, json)),
+            ExplanationForm::Trace => to_trace(&explanation),
+            ExplanationForm::Typed => Some(carrier(AS_PROTOBUF, STANDARD.encode(explanation.encode_to_vec()))),
+            ExplanationForm::Json => to_json(&explanation).map(|json| carrier(AS_JSON, json)),
         };
         DebugInformation { check, schema_used }
     }
 
-    /// The form in which an edge asks a node for this client: only [`ProofForm::Typed`] can be redacted.
-    pub fn upstream_form(self) -> ProofForm {
-        if self.binding.types().is_some() { ProofForm::Typed } else { self.form }
+    /// The form in which an edge asks a node for this client: only [`ExplanationForm::Typed`] can be redacted.
+    pub fn upstream_form(self) -> ExplanationForm {
+        if self.binding.types().is_some() { ExplanationForm::Typed } else { self.form }
     }
 
     /// What the client gets of a node's answer to a request in the [upstream form](Self::upstream_form). A trace cannot be

@@ -1,10 +1,10 @@
-//! Outlines the explanation of a check for people: a tree of proofs (partial results), each with a list of notes as
+//! Outlines the explanation of a check for people: a tree of derivations (partial results), each with a list of notes as
 //! text.
 //! Traces and the command line both draw from this outline.
 
 use std::fmt;
 
-use quorate_core::engine::{CallProof, CaveatResult, Verdict};
+use quorate_core::engine::{CaveatResult, ExplainedCall, Verdict};
 use quorate_core::model::{Revision, SuspensionStart};
 use quorate_wire::authzed::v1::{ObjectReference, SubjectReference};
 use quorate_wire::quorate::v1 as wire;
@@ -14,23 +14,23 @@ use crate::relationships::to_timestamp;
 /// What stands between the notes in the `source` of a trace. No note contains it.
 pub(super) const NOTE_DIVIDER: &str = "; ";
 
-/// A proof with its notes and the proofs below it.
+/// A derivation with its notes and the derivations below it.
 #[derive(Debug)]
-pub struct ProofOutline<'a> {
+pub struct ExplanationOutline<'a> {
     /// The query, its verdict and its condition.
     pub proof: &'a wire::Proof,
-    /// First what led to the proof, then its own reasons.
+    /// First what led to the derivation, then its own reasons.
     pub notes: Vec<Note<'a>>,
-    /// The further proofs that it rests on.
-    pub below: Vec<ProofOutline<'a>>,
+    /// The further derivations that it rests on.
+    pub below: Vec<ExplanationOutline<'a>>,
 }
 
 #[derive(Debug, Clone, Copy)]
 pub enum Note<'a> {
     Suspended(&'a SubjectReference, SuspensionStart),
-    /// A relationship that leads to the proof, or that the proof rests on.
+    /// A relationship that leads to the derivation, or that the derivation rests on.
     Relationship(&'a wire::RelationshipProof),
-    /// The proof is on the right side of an exclusion.
+    /// The derivation is on the right side of an exclusion.
     Excludes,
     Call(&'a wire::CallProof),
     /// A call on the right side of an exclusion.
@@ -43,8 +43,8 @@ pub enum Note<'a> {
     Truncated,
 }
 
-impl<'a> ProofOutline<'a> {
-    /// The outline of an explanation; `None` if the message has no proof.
+impl<'a> ExplanationOutline<'a> {
+    /// The outline of an explanation; `None` if the message has no derivation.
     pub fn from_explanation(explanation: &'a wire::Explanation) -> Option<Self> {
         let time = explanation.suspended_at.and_then(|time| to_timestamp(time).ok());
         let start = time.map(|time| SuspensionStart { index: Revision::new(explanation.suspended_index), time });
@@ -54,7 +54,7 @@ impl<'a> ProofOutline<'a> {
         Some(outline)
     }
 
-    /// `notes` says what led to the proof.
+    /// `notes` says what led to the derivation.
     fn from_proof(proof: &'a wire::Proof, mut notes: Vec<Note<'a>>) -> Self {
         let mut below = Vec::new();
         for step in &proof.steps {
@@ -138,7 +138,7 @@ fn call_text(call: &wire::CallProof) -> String {
         wire::Verdict::False => Verdict::False,
         wire::Verdict::Open | wire::Verdict::Unspecified => Verdict::Open,
     };
-    let text = CallProof { call: call.call.clone(), values: call.values.clone(), result, verdict }.to_string();
+    let text = ExplainedCall { call: call.call.clone(), values: call.values.clone(), result, verdict }.to_string();
     // A value may contain the divider, at which earlier edges and command lines split a trace's notes.
     text.replace(NOTE_DIVIDER, ";\\u0020")
 }

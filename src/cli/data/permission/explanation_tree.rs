@@ -1,7 +1,7 @@
-//! Converts a server's explanation of a check into the tree that the command line prints. Such an explanation, or
-//! proof, consists of the relationships and steps that decided the check.
+//! Converts a server's explanation of a check into the tree that the command line prints. An explanation
+//! consists of the relationships and steps that decided the check.
 
-use quorate_convert::{Note, ProofOutline, to_stored_tuple};
+use quorate_convert::{ExplanationOutline, Note, to_stored_tuple};
 use quorate_core::model::TupleKey;
 use quorate_validation::text_format::plain_values;
 use quorate_wire::authzed::v1::ObjectReference;
@@ -9,14 +9,14 @@ use quorate_wire::quorate::v1::{CaveatResult, Verdict};
 
 /// A relation or permission on one object, with its reasons. The decoder of messages bounds the depth.
 #[derive(Debug, PartialEq, Eq)]
-pub struct ProofTree {
+pub struct ExplanationTree {
     /// `document:plan#view`.
     pub(super) query: String,
     pub(super) verdict: Verdict,
     pub(super) reasons: Vec<Reason>,
     /// The caveats that influenced the verdict, as a line.
     pub(super) condition: Option<String>,
-    pub(super) steps: Vec<ProofTree>,
+    pub(super) steps: Vec<ExplanationTree>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -28,12 +28,12 @@ pub(super) struct Reason {
     pub(super) plain_text: String,
 }
 
-/// What a reason means for its proof.
+/// What a reason means for its derivation.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum ReasonKind {
     /// A relationship that counts, or may count.
     Relationship(TupleKey),
-    /// The proof is on the right side of an exclusion.
+    /// The derivation is on the right side of an exclusion.
     Excludes,
     /// A call, or the notice that reasons are missing.
     Remark,
@@ -41,8 +41,8 @@ pub(super) enum ReasonKind {
     Irrelevant,
 }
 
-impl ProofTree {
-    pub(super) fn from_outline(outline: &ProofOutline<'_>) -> Self {
+impl ExplanationTree {
+    pub(super) fn from_outline(outline: &ExplanationOutline<'_>) -> Self {
         let proof = outline.proof;
         let verdict = proof.verdict();
         Self {
@@ -54,12 +54,12 @@ impl ProofTree {
         }
     }
 
-    /// Whether the proof is on the right side of an exclusion.
+    /// Whether the derivation is on the right side of an exclusion.
     pub(super) fn excludes(&self) -> bool {
         self.reasons.iter().any(|reason| reason.kind == ReasonKind::Excludes)
     }
 
-    /// The reasons in all proofs that lead to a yes, or to a maybe, from the resource to the subject.
+    /// The reasons in all derivations that lead to a yes, or to a maybe, from the resource to the subject.
     pub(super) fn granting_reasons(self) -> Vec<Reason> {
         if self.verdict == Verdict::False || self.excludes() {
             return Vec::new();

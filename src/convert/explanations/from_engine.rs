@@ -1,10 +1,12 @@
-//! Converts the engine's explanation of a check (a proof: the steps that decided it) to a message of `quorate.v1`.
+//! Converts the engine's explanation of a check (the steps that decided it) to a message of `quorate.v1`.
 
 use std::time::Duration;
 
 use prost_types::Value;
 use prost_types::value::Kind;
-use quorate_core::engine::{CallProof, CaveatResult, Condition, Explanation, Proof, Step, TupleProof, Verdict};
+use quorate_core::engine::{
+    CaveatResult, Condition, Derivation, ExplainedCall, ExplainedTuple, Explanation, Step, Verdict,
+};
 use quorate_core::model::SubjectRef;
 use quorate_wire::authzed::v1::{ContextualizedCaveat, Relationship};
 use quorate_wire::quorate::v1 as wire;
@@ -12,14 +14,14 @@ use quorate_wire::quorate::v1 as wire;
 use crate::json::from_context;
 use crate::relationships::{from_object, from_subject, from_timestamp};
 
-/// With values that are nested more deeply, clients could not decode the deepest proof.
+/// With values that are nested more deeply, clients could not decode the deepest explanation.
 const MAX_VALUE_NESTING: usize = 4;
 
 /// The message of the explanation of a check about `subject`, which took `duration`. Nothing in it is redacted yet.
 pub fn from_explanation(explanation: &Explanation, subject: &SubjectRef, duration: Duration) -> wire::Explanation {
     wire::Explanation {
         subject: Some(from_subject(subject)),
-        root: Some(from_proof(&explanation.root)),
+        root: Some(from_derivation(&explanation.root)),
         truncated: explanation.truncated,
         suspended_at: explanation.suspended.map(|start| from_timestamp(start.time)),
         suspended_index: explanation.suspended.map_or(0, |start| start.index.index()),
@@ -27,15 +29,15 @@ pub fn from_explanation(explanation: &Explanation, subject: &SubjectRef, duratio
     }
 }
 
-fn from_proof(proof: &Proof) -> wire::Proof {
+fn from_derivation(derivation: &Derivation) -> wire::Proof {
     wire::Proof {
-        resource: Some(from_object(&proof.resource)),
-        permission: proof.permission.to_string(),
-        is_relation: proof.is_relation,
-        verdict: from_verdict(proof.verdict).into(),
-        condition: proof.condition.as_ref().map(from_condition),
-        shown_before: proof.shown_before,
-        steps: proof.steps.iter().map(from_step).collect(),
+        resource: Some(from_object(&derivation.resource)),
+        permission: derivation.permission.to_string(),
+        is_relation: derivation.is_relation,
+        verdict: from_verdict(derivation.verdict).into(),
+        condition: derivation.condition.as_ref().map(from_condition),
+        shown_before: derivation.shown_before,
+        steps: derivation.steps.iter().map(from_step).collect(),
         redacted: false,
     }
 }
@@ -43,14 +45,14 @@ fn from_proof(proof: &Proof) -> wire::Proof {
 fn from_step(step: &Step) -> wire::ProofStep {
     wire::ProofStep {
         exclusions: step.exclusions,
-        relationship: step.tuple.as_ref().map(from_tuple_proof),
-        proof: step.proof.as_ref().map(from_proof),
+        relationship: step.tuple.as_ref().map(from_explained_tuple),
+        proof: step.derivation.as_ref().map(from_derivation),
         call: step.call.as_ref().map(from_call),
         redacted: false,
     }
 }
 
-fn from_tuple_proof(tuple: &TupleProof) -> wire::RelationshipProof {
+fn from_explained_tuple(tuple: &ExplainedTuple) -> wire::RelationshipProof {
     let caveat = tuple.caveat.as_ref();
     let (result, missing) = from_result(caveat.map(|caveat| &caveat.result));
     let relationship = Relationship {
@@ -69,7 +71,7 @@ fn from_tuple_proof(tuple: &TupleProof) -> wire::RelationshipProof {
     }
 }
 
-fn from_call(call: &CallProof) -> wire::CallProof {
+fn from_call(call: &ExplainedCall) -> wire::CallProof {
     let (result, missing) = from_result(call.result.as_ref());
     wire::CallProof {
         call: call.call.clone(),
