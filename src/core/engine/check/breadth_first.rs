@@ -16,7 +16,7 @@ use smallvec::SmallVec;
 
 use super::memo::SubjectMemo;
 use super::node::Node;
-use super::reader::{Reader, first_held};
+use super::reader::{Reader, first_granted};
 use super::reverse_scan::REVERSE_SCAN_THRESHOLD;
 use super::upward_walk::TupleStep;
 use crate::engine::CheckError;
@@ -103,7 +103,7 @@ impl<'a> BreadthFirstSearch<'_, 'a> {
             return Ok(None);
         }
         let waiting = self.search.steps[*looked..].iter().map(|step| step.node);
-        let index = first_held(self.reader, self.knowledge, waiting)?;
+        let index = first_granted(self.reader, self.knowledge, waiting)?;
         let found = index.map(|index| *looked + index);
         *looked = self.search.steps.len();
         Ok(found)
@@ -118,7 +118,7 @@ impl<'a> BreadthFirstSearch<'_, 'a> {
         let plan = self.reader.plan;
         match &plan.member(node.member).body {
             Body::Relation(relation) => {
-                if self.reader.holds(node, relation, &self.knowledge.subject)? {
+                if self.reader.grants_directly(node, relation, &self.knowledge.subject)? {
                     return Ok(true);
                 }
                 self.search.leads.push(FrontierEdge { at, by: TupleStep::Usersets(relation) });
@@ -148,8 +148,8 @@ impl<'a> BreadthFirstSearch<'_, 'a> {
         let steps = &mut self.search.steps;
         let node = steps[lead.at].node;
         let mut found = ControlFlow::Continue(());
-        self.reader.follow((node, lead.by), self.knowledge, self.ranked, |knowledge, way| {
-            found = queue(knowledge, steps, lead.at, way.open());
+        self.reader.follow((node, lead.by), self.knowledge, self.ranked, |knowledge, tuple_edge| {
+            found = queue(knowledge, steps, lead.at, tuple_edge.followable_target());
             found
         })?;
         Ok(found.is_break())

@@ -13,7 +13,7 @@ use super::memo::{Memo, Subject, SubjectMemo};
 use super::node::{Node, ObjectInterner, ObjectIx, TruthBound};
 use super::outcome::CheckOutcome;
 use super::qualifiers::QualifierEvaluator;
-use super::reader::{Reader, first_held};
+use super::reader::{Reader, first_granted};
 use super::reverse_scan::ReverseScans;
 use super::small_map::SmallMap;
 use super::upward_walk::TupleStep;
@@ -56,7 +56,15 @@ impl<'a> Evaluation<'a> {
         let objects = ObjectInterner::of(&subject.object.object_id);
         let subject = Subject::new(plan, subject, kind, ObjectIx::FIRST);
         Self {
-            reader: Reader { plan, view, objects, conditions, meter, held: ReverseScans::default(), upward: None },
+            reader: Reader {
+                plan,
+                view,
+                objects,
+                conditions,
+                meter,
+                reverse_scans: ReverseScans::default(),
+                upward: None,
+            },
             knowledge: SubjectMemo { subject, reach, memo: Memo::new() },
             conditional: SmallMap::default(),
             subject_values: SubjectValues::default(),
@@ -68,10 +76,10 @@ impl<'a> Evaluation<'a> {
 
     /// Resets for another subject; reuses allocations, and keeps no results but those of caveats.
     pub(super) fn turn_to(&mut self, subject: &SubjectRef, kind: SubjectKind) {
-        let Reader { plan, objects, conditions, held, upward, .. } = &mut self.reader;
+        let Reader { plan, objects, conditions, reverse_scans, upward, .. } = &mut self.reader;
         let plan = *plan;
         objects.clear();
-        held.clear();
+        reverse_scans.clear();
         *upward = None;
         conditions.turn_to_another_subject();
         let object = objects.intern(&subject.object.object_id);
@@ -194,10 +202,10 @@ impl<'a> Evaluation<'a> {
     }
 
     fn relation(&mut self, relation: &'a RelationPlan, node: Node) -> Result<bool, CheckError> {
-        if self.reader.holds(node, relation, &self.knowledge.subject)? {
+        if self.reader.grants_directly(node, relation, &self.knowledge.subject)? {
             return Ok(true);
         }
-        self.any_way(TupleStep::Usersets(relation), node)
+        self.any_target(TupleStep::Usersets(relation), node)
     }
 
     fn any_edge(&mut self, edges: &'a [Edge], node: Node) -> Result<bool, CheckError> {
@@ -264,17 +272,17 @@ impl<'a> Evaluation<'a> {
     fn edge(&mut self, edge: &'a Edge, at: Node) -> Result<bool, CheckError> {
         match edge {
             Edge::Member(member) => self.node(at.beside(*member)),
-            Edge::Arrow(arrow) => self.any_way(TupleStep::Arrow(arrow), at),
+            Edge::Arrow(arrow) => self.any_target(TupleStep::Arrow(arrow), at),
         }
     }
 
     /// Whether `step` leads from `at` to an allowed node.
-    fn any_way(&mut self, step: TupleStep<'a>, at: Node) -> Result<bool, CheckError> {
+    fn any_target(&mut self, step: TupleStep<'a>, at: Node) -> Result<bool, CheckError> {
         let begin = self.pending.len();
         let pending = &mut self.pending;
         let mut found = false;
-        self.reader.follow((at, step), &mut self.knowledge, self.ranked, |knowledge, way| {
-            match way.open().map(|next| (next, knowledge.settled(next))) {
+        self.reader.follow((at, step), &mut self.knowledge, self.ranked, |knowledge, tuple_edge| {
+            match tuple_edge.followable_target().map(|next| (next, knowledge.settled(next))) {
                 Some((_, Some(true))) => found = true,
                 Some((_, Some(false))) | None => {}
                 Some((next, None)) => pending.push(next),
@@ -295,13 +303,13 @@ impl<'a> Evaluation<'a> {
         let mut some = false;
         let mut missing = false;
         let latest = self.reader.conditions.now().latest;
-        self.reader.hops(arrow, at, &mut |way| {
+        self.reader.visit_arrow(arrow, at, &mut |tuple_edge| {
             some = true;
             // A tuple that may have expired may also demand nothing any more.
-            if at.mode == TruthBound::Possible && way.qualifiers.expired(latest) {
+            if at.mode == TruthBound::Possible && tuple_edge.qualifiers.expired(latest) {
                 return ControlFlow::Continue(());
             }
-            match way.open().map(|next| (next, knowledge.settled(next))) {
+            match tuple_edge.followable_target().map(|next| (next, knowledge.settled(next))) {
                 Some((_, Some(true))) => {}
                 Some((_, Some(false))) | None => missing = true,
                 Some((next, None)) => pending.push(next),
@@ -319,7 +327,7 @@ impl<'a> Evaluation<'a> {
     /// Whether one of the nodes that were pushed since `begin` is allowed.
     fn any_pending(&mut self, begin: usize) -> Result<bool, CheckError> {
         let waiting = self.pending[begin..].iter().copied();
-        if !self.ranked && first_held(&mut self.reader, &self.knowledge, waiting)?.is_some() {
+        if !self.ranked && first_granted(&mut self.reader, &self.knowledge, waiting)?.is_some() {
             return Ok(true);
         }
         for index in begin..self.pending.len() {

@@ -346,7 +346,7 @@ impl<'a> Evaluation<'a> {
     ) -> Result<(Vec<Step>, Option<Condition>), CheckError> {
         let show = PartSelection::of_any(whole, self.rank(node));
         let mut shown = SelectedSteps::default();
-        for key in self.reader.own_keys(node, relation, &self.knowledge.subject).into_iter().flatten() {
+        for key in self.reader.direct_keys(node, relation, &self.knowledge.subject).into_iter().flatten() {
             if self.add_tuples(&exactly(&key), node, &|_| Some(TupleTarget::End), show, &mut shown, builder)?.is_break()
             {
                 return Ok(shown.condition(" || "));
@@ -424,7 +424,7 @@ impl<'a> Evaluation<'a> {
                     return Ok(ControlFlow::Break(()));
                 }
                 if let Some(to) = lead(&row.tuple.key.subject)
-                    && self.reader.counts(node, &row.tuple)
+                    && self.reader.is_admitted(node, &row.tuple)
                     && self.add_tuple(row, to, node, show, shown, builder)?.is_break()
                 {
                     return Ok(ControlFlow::Break(()));
@@ -679,10 +679,10 @@ impl<'a> Evaluation<'a> {
         let mut some = false;
         let mut missing = false;
         let knowledge = &self.knowledge;
-        self.reader.hops(arrow, at, &mut |way| {
+        self.reader.visit_arrow(arrow, at, &mut |tuple_edge| {
             let known =
                 |node| knowledge.subject.is(node) || knowledge.memo.rank(node).is_some_and(|known| known < rank);
-            if way.open().is_some_and(known) {
+            if tuple_edge.followable_target().is_some_and(known) {
                 some = true;
             } else {
                 missing = true;

@@ -34,14 +34,14 @@ struct ConditionalTuples {
 }
 
 impl ConditionalTuples {
-    fn add(&mut self, way: &TupleEdge<'_>) {
-        let Some(to) = way.to.filter(|_| way.verdict != Verdict::False) else { return };
-        let caveat = way.qualifiers.caveat.as_ref().filter(|_| way.verdict == Verdict::Open);
+    fn add(&mut self, tuple_edge: &TupleEdge<'_>) {
+        let Some(to) = tuple_edge.to.filter(|_| tuple_edge.verdict != Verdict::False) else { return };
+        let caveat = tuple_edge.qualifiers.caveat.as_ref().filter(|_| tuple_edge.verdict == Verdict::Open);
         let index = caveat.map(|caveat| match self.indexes.get(caveat) {
             Some(index) => *index,
             None => {
                 self.indexes.insert(caveat.clone(), self.open.len());
-                self.open.push(way.qualifiers.clone());
+                self.open.push(tuple_edge.qualifiers.clone());
                 self.open.len() - 1
             }
         });
@@ -142,15 +142,15 @@ impl<'a> Evaluation<'a> {
         node: Node,
         walk: &mut Walk,
     ) -> Result<(), CheckError> {
-        for own in self.reader.own_subjects(relation, &self.knowledge.subject).into_iter().flatten() {
+        for own in self.reader.direct_subjects(relation, &self.knowledge.subject).into_iter().flatten() {
             if let Some((Verdict::Open, qualifiers)) = self.reader.look_up(node, relation, own)? {
                 walk.add(self.reader.missing(&qualifiers)?);
             }
         }
         let mut leads = ConditionalTuples::default();
         let reach = self.knowledge.reach;
-        self.reader.usersets(node, relation, reach, &mut |way| {
-            leads.add(&way);
+        self.reader.usersets(node, relation, reach, &mut |tuple_edge| {
+            leads.add(&tuple_edge);
             ControlFlow::Continue(())
         })?;
         self.missing_in_leads(leads, walk)
@@ -189,8 +189,8 @@ impl<'a> Evaluation<'a> {
     /// Handles both kinds of arrow: if all targets must agree and the whole is open, none of them is false.
     fn missing_in_arrow(&mut self, arrow: &'a Arrow, at: Node, walk: &mut Walk) -> Result<(), CheckError> {
         let mut leads = ConditionalTuples::default();
-        self.reader.hops(arrow, at, &mut |way| {
-            leads.add(&way);
+        self.reader.visit_arrow(arrow, at, &mut |tuple_edge| {
+            leads.add(&tuple_edge);
             ControlFlow::Continue(())
         })?;
         self.missing_in_leads(leads, walk)

@@ -1,10 +1,11 @@
-//! Reads the tuples for the single steps of a check: a point look-up, the usersets of a relation, the objects that an
-//! arrow leads to. If many *nodes* (relations of objects, such as a hundred groups) wait to be checked, it scans the
-//! subject's own relationships instead of looking up each node.
+//! Reads the tuples for one step of a check: whether a relation grants directly to the subject, the usersets of a relation, or
+//! the objects that an arrow leads to. A *node* is one relation or permission of one object.
 //!
-//! Every tuple looked up or visited is counted against the budget. A tuple that its relation does not admit, or that
-//! has expired, is ignored; for any other, the verdict on its caveat is reported. The reader does not use the cached
-//! results of checks.
+//! A direct grant is found in one of two ways. A *look-up* probes one node for the subject. A *reverse scan* reads all objects on
+//! which a relation names the subject, and replaces the look-ups if many nodes are pending, such as a hundred groups.
+//!
+//! Every tuple that is read is charged to the budget. A tuple that has expired, or that its relation does not admit, is ignored;
+//! any other is reported with the verdict on its caveat. The reader does not use the cached results of checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -30,28 +31,28 @@ pub(super) struct Reader<'a> {
     pub(super) objects: ObjectInterner,
     pub(super) conditions: QualifierEvaluator<'a>,
     pub(super) meter: Meter,
-    pub(super) held: ReverseScans,
+    pub(super) reverse_scans: ReverseScans,
     /// Few checks meet a wide relation.
     pub(super) upward: Option<Box<UpwardWalks>>,
 }
 
-/// Where a tuple leads.
+/// A tuple as an edge from one node to another.
 pub(super) struct TupleEdge<'w> {
-    /// The node, in the mode of the one before; `None` if the subject's type lacks the arrow's target.
+    /// The next node, with the truth bound of the previous one; `None` if the subject's type lacks the arrow's target.
     pub(super) to: Option<Node>,
-    /// Whether the tuple counts.
+    /// The verdict on the tuple's caveat.
     pub(super) verdict: Verdict,
     pub(super) qualifiers: &'w Qualifiers,
 }
 
 impl TupleEdge<'_> {
-    /// The node that the tuple leads to, if the tuple counts in that node's mode.
-    pub(super) fn open(&self) -> Option<Node> {
+    /// The node that the tuple leads to, if the verdict satisfies that node's truth bound.
+    pub(super) fn followable_target(&self) -> Option<Node> {
         self.to.filter(|node| self.verdict.counts(node.mode))
     }
 }
 
-/// Called with each way that a step finds; breaks when it has enough.
+/// Called with each edge that a step finds; breaks to end the step.
 pub(super) type VisitTupleEdge<'v> = &'v mut dyn FnMut(TupleEdge<'_>) -> ControlFlow<()>;
 
 impl<'a> Reader<'a> {
@@ -61,26 +62,30 @@ impl<'a> Reader<'a> {
         ObjectRef { object_type, object_id: self.objects.id(node.object).clone() }
     }
 
-    /// Whether the relation has a tuple that counts and that names the subject itself or everyone of its type.
+    /// Whether a tuple of `node` names the subject or the wildcard of its type, with a verdict that satisfies the truth bound.
     #[inline(never)]
-    pub(super) fn holds(&mut self, node: Node, relation: &RelationPlan, subject: &Subject) -> Result<bool, CheckError> {
-        self.read_held(node.member, 1, subject)?;
-        if let Some(holds) = self.held(node)? {
+    pub(super) fn grants_directly(
+        &mut self,
+        node: Node,
+        relation: &RelationPlan,
+        subject: &Subject,
+    ) -> Result<bool, CheckError> {
+        self.reverse_scan_if_cheaper(node.member, 1, subject)?;
+        if let Some(is_granted) = self.scanned_grant(node)? {
             self.meter.read()?;
-            return Ok(holds);
+            return Ok(is_granted);
         }
-        for own in self.own_subjects(relation, subject).into_iter().flatten() {
-            if self.look_up(node, relation, own)?.is_some_and(|(verdict, _)| verdict.counts(node.mode)) {
+        for direct in self.direct_subjects(relation, subject).into_iter().flatten() {
+            if self.look_up(node, relation, direct)?.is_some_and(|(verdict, _)| verdict.counts(node.mode)) {
                 return Ok(true);
             }
         }
         Ok(false)
     }
 
-    /// Whether a tuple without a caveat names the subject there, as far as the subject's side was read. Evaluates no
-    /// caveat.
-    pub(super) fn is_named(&mut self, node: Node) -> Result<bool, CheckError> {
-        let Some(named) = self.held.named(node.member) else { return Ok(false) };
+    /// Whether a reverse scan has found a tuple without a caveat that grants `node` to the subject. Reads nothing.
+    pub(super) fn has_unconditional_grant(&mut self, node: Node) -> Result<bool, CheckError> {
+        let Some(named) = self.reverse_scans.result(node.member) else { return Ok(false) };
         for qualifiers in named.iter().filter_map(|objects| objects.get(&node.object)) {
             if qualifiers.caveat.is_none()
                 && self.conditions.evaluate(qualifiers, &mut self.meter)? == Some(Verdict::True)
@@ -91,9 +96,9 @@ impl<'a> Reader<'a> {
         Ok(false)
     }
 
-    /// [`Reader::holds`], if the subject's side of the relation was read.
-    fn held(&mut self, node: Node) -> Result<Option<bool>, CheckError> {
-        let Some(named) = self.held.named(node.member) else { return Ok(None) };
+    /// [`Reader::grants_directly`], from the result of a reverse scan; `None` if the relation was not scanned.
+    fn scanned_grant(&mut self, node: Node) -> Result<Option<bool>, CheckError> {
+        let Some(named) = self.reverse_scans.result(node.member) else { return Ok(None) };
         for qualifiers in named.iter().filter_map(|objects| objects.get(&node.object)) {
             let verdict = self.conditions.evaluate(qualifiers, &mut self.meter)?;
             if verdict.is_some_and(|verdict| verdict.counts(node.mode)) {
@@ -103,30 +108,34 @@ impl<'a> Reader<'a> {
         Ok(Some(false))
     }
 
-    /// Prepares for look-ups of `more` objects in the relation `member`: reads the subject's side of it, if that costs
-    /// less.
-    pub(super) fn read_held(&mut self, member: MemberId, more: usize, subject: &Subject) -> Result<(), CheckError> {
+    /// Announces further `look_ups` in the relation `member`, and makes a reverse scan if that probably costs less.
+    pub(super) fn reverse_scan_if_cheaper(
+        &mut self,
+        member: MemberId,
+        look_ups: usize,
+        subject: &Subject,
+    ) -> Result<(), CheckError> {
         let plan = self.plan;
         let Body::Relation(relation) = &plan.member(member).body else { return Ok(()) };
-        let Some(limit) = self.held.await_more(member, more) else { return Ok(()) };
+        let Some(limit) = self.reverse_scans.add_pending(member, look_ups) else { return Ok(()) };
         let mut named = NamedObjects::default();
-        for (side, reference) in named.iter_mut().zip(self.own_subjects(relation, subject)) {
+        for (objects, reference) in named.iter_mut().zip(self.direct_subjects(relation, subject)) {
             let mut keep = |object: ObjectIx, qualifiers: Qualifiers| {
-                side.insert(object, qualifiers);
+                objects.insert(object, qualifiers);
             };
             if let Some(reference) = reference
-                && !self.objects_of(member, relation, reference, limit, &mut keep)?
+                && !self.reverse_scan(member, relation, reference, limit, &mut keep)?
             {
                 return Ok(());
             }
         }
-        self.held.keep(member, named);
+        self.reverse_scans.set_result(member, named);
         Ok(())
     }
 
     /// Reads the objects on which the relation `member` names `subject`. Returns whether it read all of them: it stops
     /// after about `limit` rows, or [`MAX_CONTEXT_BYTES`] of contexts.
-    pub(super) fn objects_of(
+    pub(super) fn reverse_scan(
         &mut self,
         member: MemberId,
         relation: &RelationPlan,
@@ -146,13 +155,13 @@ impl<'a> Reader<'a> {
         let view = self.view;
         let objects = &mut self.objects;
         let meter = &mut self.meter;
-        let mut end = Ok(());
+        let mut charged = Ok(());
         let mut bytes = 0;
-        let all = view.scan_if_few(&filter, limit, &mut |row| {
-            end = meter.read();
+        let is_complete = view.scan_if_few(&filter, limit, &mut |row| {
+            charged = meter.read();
             let TupleKey { resource, .. } = row.tuple.key;
             bytes += row.tuple.qualifiers.caveat.as_ref().map_or(0, |caveat| caveat.context_json.len());
-            if end.is_err() || bytes > MAX_CONTEXT_BYTES {
+            if charged.is_err() || bytes > MAX_CONTEXT_BYTES {
                 return ControlFlow::Break(());
             }
             if relation.accepts(names_of(subject), &row.tuple.qualifiers) {
@@ -160,23 +169,23 @@ impl<'a> Reader<'a> {
             }
             ControlFlow::Continue(())
         })?;
-        end.map(|()| all)
+        charged.map(|()| is_complete)
     }
 
     /// The subjects by which a tuple of the relation can grant to `subject`: the subject itself, and the wildcard of its type.
-    pub(super) fn own_subjects<'s>(
+    pub(super) fn direct_subjects<'s>(
         &self,
         relation: &RelationPlan,
         subject: &'s Subject,
     ) -> [Option<&'s SubjectRef>; 2] {
-        let names_it = relation.admits(subject.kind) && !subject.reference.is_wildcard();
-        let names_all = relation.admits_everyone(self.plan, subject.kind);
-        [names_it.then_some(&subject.reference), names_all.then(|| subject.wildcard())]
+        let admits_subject = relation.admits(subject.kind) && !subject.reference.is_wildcard();
+        let admits_wildcard = relation.admits_everyone(self.plan, subject.kind);
+        [admits_subject.then_some(&subject.reference), admits_wildcard.then(|| subject.wildcard())]
     }
 
     /// The tuples of the relation that would name the subject itself, or everyone of its type.
-    pub(super) fn own_keys(&self, node: Node, relation: &RelationPlan, subject: &Subject) -> [Option<TupleKey>; 2] {
-        self.own_subjects(relation, subject).map(|subject| {
+    pub(super) fn direct_keys(&self, node: Node, relation: &RelationPlan, subject: &Subject) -> [Option<TupleKey>; 2] {
+        self.direct_subjects(relation, subject).map(|subject| {
             subject.map(|subject| TupleKey {
                 resource: self.resource(node),
                 relation: self.plan.member(node.member).name.clone(),
@@ -185,13 +194,13 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// The verdict on the tuple of a relation that names `own`, one of [`Reader::own_subjects`], and its qualifiers;
-    /// `None` if it does not exist, or does not count.
+    /// The verdict on the tuple of a relation that names `direct`, one of [`Reader::direct_subjects`], and its qualifiers;
+    /// `None` if it does not exist, or is ignored.
     pub(super) fn look_up(
         &mut self,
         node: Node,
         relation: &RelationPlan,
-        own: &SubjectRef,
+        direct: &SubjectRef,
     ) -> Result<Option<(Verdict, Qualifiers)>, CheckError> {
         self.meter.read()?;
         let member = self.plan.member(node.member);
@@ -199,18 +208,18 @@ impl<'a> Reader<'a> {
             resource_type: &member.object_type,
             resource_id: self.objects.id(node.object),
             relation: &member.name,
-            subject: own,
+            subject: direct,
         };
-        let found = self.view.probe(probe, self.held.aim(node.member, own.is_wildcard()))?;
-        let Some(qualifiers) = found.filter(|found| relation.accepts(names_of(own), found)) else {
+        let found = self.view.probe(probe, self.reverse_scans.probe_hint(node.member, direct.is_wildcard()))?;
+        let Some(qualifiers) = found.filter(|found| relation.accepts(names_of(direct), found)) else {
             return Ok(None);
         };
         let verdict = self.conditions.evaluate(&qualifiers, &mut self.meter)?;
         Ok(verdict.map(|verdict| (verdict, qualifiers)))
     }
 
-    /// Whether a tuple of `node` counts, since others may be stored too.
-    pub(super) fn counts(&self, node: Node, tuple: &Tuple) -> bool {
+    /// Whether the relation of `node` admits `tuple`. The store may have tuples that the schema does not admit.
+    pub(super) fn is_admitted(&self, node: Node, tuple: &Tuple) -> bool {
         match &self.plan.member(node.member).body {
             Body::Relation(relation) => relation.accepts(names_of(&tuple.key.subject), &tuple.qualifiers),
             Body::Union(_) | Body::Rewrite(_) => true,
@@ -236,8 +245,8 @@ impl<'a> Reader<'a> {
         reach: &ReachSet,
         visit: VisitTupleEdge<'_>,
     ) -> Result<(), CheckError> {
-        let within = relation.usersets.iter().filter(|userset| reach.contains(userset.member));
-        let mut types: Vec<TypeId> = within.map(|userset| userset.object_type).collect();
+        let reachable = relation.usersets.iter().filter(|userset| reach.contains(userset.member));
+        let mut types: Vec<TypeId> = reachable.map(|userset| userset.object_type).collect();
         types.sort_unstable();
         types.dedup();
         if types.is_empty() {
@@ -259,12 +268,12 @@ impl<'a> Reader<'a> {
             let to = Node { member, object: intern(objects, row)?, mode: node.mode };
             Ok(visit(TupleEdge { to: Some(to), verdict, qualifiers: row.qualifiers }))
         };
-        // Where the relation also holds subjects of other types, there may be a million of them beside a few usersets.
+        // Where the relation also has subjects of other types, there may be a million of them beside a few usersets.
         if types.len() == relation.subject_types {
-            return self.rows(node, read_row).map(drop);
+            return self.visit_rows(node, None, read_row).map(drop);
         }
         for subject_type in types {
-            if self.rows_of_type(node, subject_type, read_row)?.is_break() {
+            if self.visit_rows(node, Some(subject_type), read_row)?.is_break() {
                 break;
             }
         }
@@ -273,7 +282,12 @@ impl<'a> Reader<'a> {
 
     /// Visits the objects that `arrow` leads to from the object of `node`.
     #[inline(never)]
-    pub(super) fn hops(&mut self, arrow: &Arrow, node: Node, visit: VisitTupleEdge<'_>) -> Result<(), CheckError> {
+    pub(super) fn visit_arrow(
+        &mut self,
+        arrow: &Arrow,
+        node: Node,
+        visit: VisitTupleEdge<'_>,
+    ) -> Result<(), CheckError> {
         let plan = self.plan;
         let Body::Relation(relation) = &plan.member(arrow.tupleset).body else { return Ok(()) };
         let read_row: &mut ReadRow<'_> = &mut |objects, conditions, meter, row| {
@@ -290,53 +304,26 @@ impl<'a> Reader<'a> {
             };
             Ok(visit(TupleEdge { to, verdict, qualifiers: row.qualifiers }))
         };
-        self.rows(node.beside(arrow.tupleset), read_row).map(drop)
+        self.visit_rows(node.beside(arrow.tupleset), None, read_row).map(drop)
     }
 
-    /// Visits all subjects of a node.
-    fn rows(&mut self, node: Node, read_row: &mut ReadRow<'_>) -> Result<ControlFlow<()>, CheckError> {
+    /// Visits the subjects of a node: those of `subject_type`, or all.
+    fn visit_rows(&mut self, node: Node, subject_type: Option<TypeId>, read_row: &mut ReadRow<'_>) -> RowResult {
         let resource = self.resource(node);
-        let relation = &self.plan.member(node.member).name;
-        let view = self.view;
-        let objects = &mut self.objects;
-        let conditions = &mut self.conditions;
-        let meter = &mut self.meter;
-        let mut end = Ok(ControlFlow::Continue(()));
-        view.subjects(&resource, relation, &mut |row| {
-            end = meter.read().and_then(|()| read_row(objects, conditions, meter, row));
-            if matches!(end, Ok(ControlFlow::Continue(()))) {
-                ControlFlow::Continue(())
-            } else {
-                ControlFlow::Break(())
+        let Self { plan, view, objects, conditions, meter, .. } = self;
+        let relation = &plan.member(node.member).name;
+        let mut result: RowResult = Ok(ControlFlow::Continue(()));
+        let mut visit = |row: SubjectRow<'_>| {
+            result = meter.read().and_then(|()| read_row(objects, conditions, meter, row));
+            *result.as_ref().unwrap_or(&ControlFlow::Break(()))
+        };
+        match subject_type {
+            Some(subject_type) => {
+                view.subjects_of_type(&resource, relation, plan.type_name(subject_type), &mut visit)?
             }
-        })?;
-        end
-    }
-
-    /// Visits the subjects of one type.
-    fn rows_of_type(
-        &mut self,
-        node: Node,
-        subject_type: TypeId,
-        read_row: &mut ReadRow<'_>,
-    ) -> Result<ControlFlow<()>, CheckError> {
-        let resource = self.resource(node);
-        let relation = &self.plan.member(node.member).name;
-        let subject_type = self.plan.type_name(subject_type);
-        let view = self.view;
-        let objects = &mut self.objects;
-        let conditions = &mut self.conditions;
-        let meter = &mut self.meter;
-        let mut end = Ok(ControlFlow::Continue(()));
-        view.subjects_of_type(&resource, relation, subject_type, &mut |row| {
-            end = meter.read().and_then(|()| read_row(objects, conditions, meter, row));
-            if matches!(end, Ok(ControlFlow::Continue(()))) {
-                ControlFlow::Continue(())
-            } else {
-                ControlFlow::Break(())
-            }
-        })?;
-        end
+            None => view.subjects(&resource, relation, &mut visit)?,
+        }
+        result
     }
 }
 
@@ -350,7 +337,7 @@ pub(in crate::engine) fn names_of(subject: &SubjectRef) -> (&str, &str, Option<&
     (object_type.as_str(), object_id.as_str(), subject.relation.as_ref().map(RelationName::as_str))
 }
 
-/// The number of a row's subject.
+/// The interned id of a row's subject.
 fn intern(objects: &mut ObjectInterner, row: SubjectRow<'_>) -> Result<ObjectIx, CheckError> {
     if let Some(id) = row.known_id {
         return Ok(objects.intern(id));
@@ -360,36 +347,36 @@ fn intern(objects: &mut ObjectInterner, row: SubjectRow<'_>) -> Result<ObjectIx,
         .map_err(|error| CheckError::Store(StoreError::Corrupt { location: "tuples", what: error.to_string() }))
 }
 
-/// The index of the first waiting node that a tuple without a caveat grants to the subject, as far as reading from the
-/// subject's side shows. If only a few nodes wait, the subject's side is not read.
+/// The index of the first pending node that a reverse scan shows to be granted to the subject, by a tuple without a caveat.
+/// `None` is no denial: with few pending nodes, or many tuples of the subject, there is no scan.
 #[inline(never)]
-pub(super) fn first_held(
+pub(super) fn first_granted(
     reader: &mut Reader<'_>,
-    knowledge: &SubjectMemo<'_>,
-    waiting: impl ExactSizeIterator<Item = Node> + Clone,
+    memo: &SubjectMemo<'_>,
+    pending: impl ExactSizeIterator<Item = Node> + Clone,
 ) -> Result<Option<usize>, CheckError> {
-    if waiting.len() < REVERSE_SCAN_THRESHOLD {
+    if pending.len() < REVERSE_SCAN_THRESHOLD {
         return Ok(None);
     }
     let plan = reader.plan;
-    let suffices = |node: Node| {
+    let sufficient_relations = |node: Node| {
         let relations = plan.member(node.member).relations.iter();
-        relations.filter(|relation| knowledge.reach.contains(**relation)).map(move |relation| node.beside(*relation))
+        relations.filter(|relation| memo.reach.contains(**relation)).map(move |relation| node.beside(*relation))
     };
     // Several members of one object may depend on the same relation.
-    let mut counted = HashSet::with_capacity(waiting.len());
-    let mut wanted = BTreeMap::<MemberId, usize>::new();
-    for node in waiting.clone().flat_map(suffices) {
-        if counted.insert((node.member, node.object)) {
-            *wanted.entry(node.member).or_default() += 1;
+    let mut seen = HashSet::with_capacity(pending.len());
+    let mut look_ups = BTreeMap::<MemberId, usize>::new();
+    for node in pending.clone().flat_map(sufficient_relations) {
+        if seen.insert((node.member, node.object)) {
+            *look_ups.entry(node.member).or_default() += 1;
         }
     }
-    for (member, objects) in wanted {
-        reader.read_held(member, objects, &knowledge.subject)?;
+    for (member, objects) in look_ups {
+        reader.reverse_scan_if_cheaper(member, objects, &memo.subject)?;
     }
-    for (index, node) in waiting.enumerate() {
-        for own in suffices(node) {
-            if reader.is_named(own)? {
+    for (index, node) in pending.enumerate() {
+        for direct in sufficient_relations(node) {
+            if reader.has_unconditional_grant(direct)? {
                 return Ok(Some(index));
             }
         }

@@ -14,7 +14,7 @@ use crate::engine::plan::MemberId;
 use crate::model::Qualifiers;
 use crate::store::ProbeHint;
 
-/// When this many objects wait, the subject's side is worth reading. Small in tests, which have little data.
+/// When this many objects wait, a reverse scan is worth trying. Small in tests, which have little data.
 pub(super) const REVERSE_SCAN_THRESHOLD: usize = if cfg!(test) { 3 } else { 16 };
 /// Rows that are read for each waiting object.
 const ROWS_PER_OBJECT: usize = 2;
@@ -28,62 +28,62 @@ const RETRY_FACTOR: usize = 4;
 /// The objects on which a relation names the subject itself, and those on which it names everyone of its type.
 pub(super) type NamedObjects = [HashMap<ObjectIx, Qualifiers>; 2];
 
-/// The results of reading the subject's side, by relation. Of one subject and one view only.
+/// The results of reverse scans, by relation. Of one subject and one view only.
 #[derive(Debug, Default)]
 pub(super) struct ReverseScans {
-    sides: SmallMap<MemberId, RelationScan>,
+    by_relation: SmallMap<MemberId, RelationScan>,
 }
 
 #[derive(Debug)]
 struct RelationScan {
     /// Objects that were or will be looked up.
-    waiting: usize,
-    /// The number of waiting objects at which the subject's side is read next.
-    try_at: usize,
+    pending: usize,
+    /// The number of pending objects at which the next scan is tried.
+    next_attempt_at: usize,
     named: Option<Box<NamedObjects>>,
     /// For looking up the subject itself, and everyone of its type.
-    aims: [ProbeHint; 2],
+    probe_hints: [ProbeHint; 2],
 }
 
 impl RelationScan {
     fn new() -> Self {
-        Self { waiting: 0, try_at: REVERSE_SCAN_THRESHOLD, named: None, aims: [ProbeHint::Unknown; 2] }
+        Self { pending: 0, next_attempt_at: REVERSE_SCAN_THRESHOLD, named: None, probe_hints: [ProbeHint::Unknown; 2] }
     }
 }
 
 impl ReverseScans {
     /// Forgets everything, for another subject.
     pub(super) fn clear(&mut self) {
-        self.sides.clear();
+        self.by_relation.clear();
     }
 
     /// Every object on which `relation` names the subject, if that is known.
-    pub(super) fn named(&self, relation: MemberId) -> Option<&NamedObjects> {
-        self.sides.get(&relation)?.named.as_deref()
+    pub(super) fn result(&self, relation: MemberId) -> Option<&NamedObjects> {
+        self.by_relation.get(&relation)?.named.as_deref()
     }
 
-    /// The hint for look-ups in `relation`: of the subject itself or, with `everyone`, of the wildcard of its type.
-    pub(super) fn aim(&mut self, relation: MemberId, everyone: bool) -> &mut ProbeHint {
-        &mut self.sides.get_or_insert_with(relation, RelationScan::new).aims[usize::from(everyone)]
+    /// The hint for look-ups in `relation`: of the subject itself or, with `is_wildcard`, of the wildcard of its type.
+    pub(super) fn probe_hint(&mut self, relation: MemberId, is_wildcard: bool) -> &mut ProbeHint {
+        &mut self.by_relation.get_or_insert_with(relation, RelationScan::new).probe_hints[usize::from(is_wildcard)]
     }
 
-    /// Records that `more` objects are to be looked up. Returns how many rows of the subject's side are worth reading
+    /// Records that `more` objects are to be looked up. Returns how many rows of a reverse scan are worth reading
     /// now, if any.
-    pub(super) fn await_more(&mut self, relation: MemberId, more: usize) -> Option<usize> {
-        let side = self.sides.get_or_insert_with(relation, RelationScan::new);
-        side.waiting = side.waiting.saturating_add(more);
-        let rows = side.waiting.saturating_mul(ROWS_PER_OBJECT);
-        if side.named.is_some() || side.waiting < side.try_at || rows > MAX_ROWS {
+    pub(super) fn add_pending(&mut self, relation: MemberId, more: usize) -> Option<usize> {
+        let scan = self.by_relation.get_or_insert_with(relation, RelationScan::new);
+        scan.pending = scan.pending.saturating_add(more);
+        let rows = scan.pending.saturating_mul(ROWS_PER_OBJECT);
+        if scan.named.is_some() || scan.pending < scan.next_attempt_at || rows > MAX_ROWS {
             return None;
         }
-        side.try_at = side.waiting.saturating_mul(RETRY_FACTOR);
+        scan.next_attempt_at = scan.pending.saturating_mul(RETRY_FACTOR);
         Some(rows)
     }
 
     /// Keeps the result of a complete read.
-    pub(super) fn keep(&mut self, relation: MemberId, named: NamedObjects) {
-        if let Some(side) = self.sides.get_mut(&relation) {
-            side.named = Some(Box::new(named));
+    pub(super) fn set_result(&mut self, relation: MemberId, named: NamedObjects) {
+        if let Some(scan) = self.by_relation.get_mut(&relation) {
+            scan.named = Some(Box::new(named));
         }
     }
 }
@@ -101,20 +101,20 @@ mod tests {
     fn wasted_reverse_scans_are_proportional_to_pending_look_ups() {
         let bench = Fixture::new(groups(), &[]);
         let relation = member(&bench.plan, &type_name("group"), &relation_name("member")).unwrap();
-        let mut held = ReverseScans::default();
-        let mut waiting = 0;
+        let mut scans = ReverseScans::default();
+        let mut pending = 0;
         let mut read = 0;
         for more in [1, 1, 3, 8, 1, 40, 200, 1000, 3000, 9000, 100_000] {
-            waiting += more;
-            let rows = held.await_more(relation, more).unwrap_or(0);
-            assert!(rows <= MAX_ROWS && rows <= waiting * ROWS_PER_OBJECT);
+            pending += more;
+            let rows = scans.add_pending(relation, more).unwrap_or(0);
+            assert!(rows <= MAX_ROWS && rows <= pending * ROWS_PER_OBJECT);
             read += rows;
-            assert!(read <= 3 * waiting, "{read} rows for {waiting} look-ups");
+            assert!(read <= 3 * pending, "{read} rows for {pending} look-ups");
         }
-        assert!(held.named(relation).is_none());
-        held.keep(relation, NamedObjects::default());
-        assert!(held.named(relation).is_some());
-        assert_eq!(held.await_more(relation, usize::MAX), None);
+        assert!(scans.result(relation).is_none());
+        scans.set_result(relation, NamedObjects::default());
+        assert!(scans.result(relation).is_some());
+        assert_eq!(scans.add_pending(relation, usize::MAX), None);
     }
 
     /// A group of 500 groups, and subjects that are in one of them, in none, and in very many others too.

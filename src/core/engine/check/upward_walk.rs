@@ -93,26 +93,28 @@ impl<'a> Reader<'a> {
         let mut visited = 0;
         loop {
             let mut count = 0;
-            let mut until_pause = |way: TupleEdge<'_>| {
+            let mut until_pause = |tuple_edge: TupleEdge<'_>| {
                 count += 1;
                 if count > pause {
                     ControlFlow::Break(())
                 } else if count > visited {
-                    visit(knowledge, way)
+                    visit(knowledge, tuple_edge)
                 } else {
                     ControlFlow::Continue(())
                 }
             };
             match step {
                 TupleStep::Usersets(stored) => self.usersets(node, stored, reach, &mut until_pause)?,
-                TupleStep::Arrow(arrow) => self.hops(arrow, node, &mut until_pause)?,
+                TupleStep::Arrow(arrow) => self.visit_arrow(arrow, node, &mut until_pause)?,
             }
             if count <= pause {
                 return Ok(());
             }
             let max_reads = (pause / 2).max(MIN_READS);
             if let Some(subjects) = self.possible_subjects(step, &knowledge.subject, reach, max_reads)? {
-                return self.look_up_each((node.beside(relation), step), subjects, &mut |way| visit(knowledge, way));
+                return self.look_up_each((node.beside(relation), step), subjects, &mut |tuple_edge| {
+                    visit(knowledge, tuple_edge)
+                });
             }
             visited = pause;
             pause = if pause < LAST_PAUSE { (pause * RETRY_FACTOR).max(FIRST_PAUSE) } else { usize::MAX };
@@ -267,7 +269,7 @@ impl<'a> Reader<'a> {
                 met.add(to, object);
             }
         };
-        let is_complete = self.objects_of(scanned, relation, subject, *reads_left, &mut meet)?;
+        let is_complete = self.reverse_scan(scanned, relation, subject, *reads_left, &mut meet)?;
         *reads_left = reads_left.saturating_sub((self.meter.reads - reads_before) as usize);
         Ok(is_complete)
     }
