@@ -127,7 +127,7 @@ impl<'a> LaterWrites<'a> {
     }
 
     /// Whether the write at `at` is one of those to take back.
-    pub(super) fn is_own(&self, at: Revision) -> Result<bool, StoreError> {
+    pub(super) fn is_being_undone(&self, at: Revision) -> Result<bool, StoreError> {
         let UndoRange { since, through, operation } = self.range;
         Ok(since < at && at <= through && (operation.is_none() || operation == self.operation_of(at)?))
     }
@@ -139,15 +139,15 @@ impl<'a> LaterWrites<'a> {
 
     /// Whether the entry at `at` is an earlier part of this undo.
     pub(super) fn is_own_undo(&self, at: Revision) -> Result<bool, StoreError> {
-        self.undos.get(&at).map_or(Ok(false), |of| self.is_own(*of))
+        self.undos.get(&at).map_or(Ok(false), |of| self.is_being_undone(*of))
     }
 
     fn is_cancelled(&self, at: Revision) -> bool {
         (self.taken_back.contains_key(&at) && !self.revived.contains(&at)) || self.undos.contains_key(&at)
     }
 
-    /// Whether a change of another write, at `at`, counts.
-    pub(super) fn counts(&self, at: Revision) -> Result<bool, StoreError> {
+    /// Whether the undo must respect the change at `at`, which is of another write.
+    pub(super) fn must_respect(&self, at: Revision) -> Result<bool, StoreError> {
         if self.is_cancelled(at) {
             return Ok(false);
         }

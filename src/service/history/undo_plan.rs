@@ -101,16 +101,16 @@ pub(super) fn plan(
     let is_whole = range.operation.is_none() && from == UndoCursor::start(range) && next.after == at;
     planner.select(&mut part, &mut next, is_whole)?;
     let (deletions, touches) = planner.withhold(&mut part, next, is_whole)?;
-    planner.name_remainder(&mut part)?;
-    next.has_remainder |= part.iter().any(|reversal| reversal.remains);
-    planner.name_possible_rights(&mut part)?;
+    planner.mark_remaining_access(&mut part)?;
+    next.has_remainder |= part.iter().any(|reversal| reversal.leaves_access);
+    planner.mark_exclusions_that_grant(&mut part)?;
 
     let tuples: Vec<Undone> = part.iter().flat_map(Reversal::results).collect();
     let (intents_since, undos_since) = (intents::since(key_values)?, intents::undos_since(key_values)?);
     let mut updates = attributes::marked(active.schema(), &tuples.iter().filter_map(update_of).collect::<Vec<_>>());
-    // Idle updates are not marked, so that they replace no value.
+    // Updates for intents are not marked, so that they replace no value.
     let unowned = part.iter().filter(|reversal| intents_since.is_some() && planner.owner(reversal.key()).is_none());
-    updates.extend(unowned.flat_map(Reversal::idle_updates));
+    updates.extend(unowned.flat_map(Reversal::intent_updates));
     // Also an undo that changes nothing is recorded: from then on, its write is no later change for other undos.
     let needs_record = undos_since.is_some() && from.pass == Pass::Taking && next.after == at;
     let has_effect = needs_record || !updates.is_empty();
@@ -217,8 +217,8 @@ impl<'a> Planner<'a> {
                 }
             }
         }
-        let (before, view) = (&*self.earlier.view, &*self.latest.view);
-        let reader = ReversalReader { before, view, later: &self.later, now: self.latest.now };
+        let (earlier, latest) = (&*self.earlier.view, &*self.latest.view);
+        let reader = ReversalReader { earlier, latest, later: &self.later, now: self.latest.now };
         let mut part = Vec::new();
         let mut bytes = 0;
         for (position, update) in updates.iter().enumerate().skip(cursor.updates).take(PART_UPDATES) {
@@ -241,9 +241,9 @@ impl<'a> Planner<'a> {
                 .map(Tuple::text_bytes)
                 .sum::<usize>();
             if let Some(moved_at) = reversal.moved_at.filter(|_| !reversal.written.is_empty()) {
-                reversal.leave(UndoResult::Moved(moved_at));
-            } else if let Some(obstacle) = self.obstacle(&reversal).filter(|_| reversal.changes()) {
-                reversal.leave(obstacle);
+                reversal.keep_current(UndoResult::Moved(moved_at));
+            } else if let Some(obstacle) = self.obstacle(&reversal).filter(|_| reversal.changes_cell()) {
+                reversal.keep_current(obstacle);
             }
             part.push(reversal);
         }
@@ -272,9 +272,10 @@ impl<'a> Planner<'a> {
     }
 
     /// Leaves out all values that `part` restores to a set, if they do not all fit.
-    fn obey_limits(&self, part: &mut [Reversal]) -> Result<(), StoreError> {
+    fn apply_set_limit(&self, part: &mut [Reversal]) -> Result<(), StoreError> {
         let states = self.attribute_states(part);
-        for reversal in part.iter_mut().filter(|it| it.changes() && !it.is_single && !it.target.is_empty()) {
+        for reversal in part.iter_mut().filter(|it| it.changes_cell() && !it.is_single_valued && !it.target.is_empty())
+        {
             let key @ TupleKey { resource, relation, .. } = reversal.key();
             let max_values = limits::VALUES_PER_SET;
             if self.schemas[0].attribute(resource.object_type.as_str(), relation.as_str()).is_some()
@@ -282,7 +283,7 @@ impl<'a> Planner<'a> {
             {
                 let why =
                     format!("`{resource}#{relation}` would have more than {max_values} values; delete some first");
-                reversal.leave(UndoResult::RefusedBySchema(why));
+                reversal.keep_current(UndoResult::RefusedBySchema(why));
             }
         }
         Ok(())
@@ -291,7 +292,7 @@ impl<'a> Planner<'a> {
     /// Keeps what belongs to the pass of `cursor`, or all if the undo has no other part; and notes what later parts must know.
     fn select(&self, part: &mut Vec<Reversal>, cursor: &mut UndoCursor, is_whole: bool) -> Result<(), StoreError> {
         if cursor.pass == Pass::Taking {
-            self.obey_limits(part)?;
+            self.apply_set_limit(part)?;
         }
         let states = self.attribute_states(part);
         for reversal in std::mem::take(part) {
@@ -303,7 +304,7 @@ impl<'a> Planner<'a> {
             }
             let pass = Pass::of(self.effect(&reversal, &states, Precision::Schema)?);
             // Once its set has a value, another one may only take access.
-            let is_overdue = pass == Pass::Taking && reversal.changes() && !self.request.dry_run;
+            let is_overdue = pass == Pass::Taking && reversal.changes_cell() && !self.request.dry_run;
             if is_whole || pass == cursor.pass || is_overdue {
                 part.push(reversal);
             } else if pass > cursor.pass {
@@ -325,7 +326,7 @@ impl<'a> Planner<'a> {
         let mut touches: BTreeSet<_> = giving.iter().flat_map(|(at, _)| part[*at].replaced_keys()).cloned().collect();
         let deleted = self.later.intents(IntentKind::Deletion, &deletions, self.at)?;
         let touched = self.later.intents(IntentKind::Touch, &touches, self.at)?;
-        let revocation = |reversal: &Reversal| reversal.revocation(&deleted, &touched);
+        let revocation = |reversal: &Reversal| reversal.contradicting_write(&deleted, &touched);
         let relation = |it: &Reversal| (it.key().resource.clone(), it.key().relation.clone());
         let unopposed = giving.iter().map(|(position, _)| &part[*position]).filter(|it| revocation(it).is_none());
         let refilled: HashSet<_> = unopposed.filter(|it| !it.target.is_empty()).map(relation).collect();
@@ -356,25 +357,25 @@ impl<'a> Planner<'a> {
             if is_whole && effect.takes && reversal.target.is_empty() && self.effects.grants_outright(reversal.key())? {
                 suspects.push(Suspect { position, objection: Some(objection) });
             } else {
-                self.take_or_leave(reversal, &states, objection)?;
+                self.delete_or_keep(reversal, &states, objection)?;
             }
         }
         self.withhold_new_access(part, suspects, cursor, is_whole)?;
         Ok((deletions, touches))
     }
 
-    /// For a change that must not be made: deletes what stands if the change would also take access, and a deletion only takes.
-    fn take_or_leave(&self, reversal: &mut Reversal, states: &States<'_>, why: UndoResult) -> Result<(), StoreError> {
+    /// For a change that must not be made: deletes the current tuple if the change would also take access, and a deletion only takes.
+    fn delete_or_keep(&self, reversal: &mut Reversal, states: &States<'_>, why: UndoResult) -> Result<(), StoreError> {
         let (current, nothing): (Side<'_>, Side<'_>) = ((&reversal.current[..], &states.now), (&[][..], &states.now));
         let is_exchange = !reversal.current.is_empty() && !reversal.target.is_empty();
         if !is_exchange || !self.effect(reversal, states, Precision::Tuples)?.takes {
-            reversal.leave(why);
+            reversal.keep_current(why);
         } else if !self.effects.of(reversal.key(), current, nothing, Precision::Tuples)?.gives {
-            reversal.leave(why);
+            reversal.keep_current(why);
             reversal.target.clear();
         } else {
-            reversal.leave(match why {
-                UndoResult::Contradicted(at) if !reversal.is_single => UndoResult::Unordered(at),
+            reversal.keep_current(match why {
+                UndoResult::Contradicted(at) if !reversal.is_single_valued => UndoResult::Unordered(at),
                 why => why,
             });
         }
@@ -404,7 +405,7 @@ impl<'a> Planner<'a> {
             reads: Cell::new(0),
         };
         loop {
-            self.obey_limits(part)?;
+            self.apply_set_limit(part)?;
             suspects.retain(|suspect| part[suspect.position].obstacle.is_none());
             if suspects.is_empty() {
                 return Ok(());
@@ -415,7 +416,7 @@ impl<'a> Planner<'a> {
                 return Ok(());
             }
             for (position, why) in found {
-                self.take_or_leave(&mut part[position], &states, why)?;
+                self.delete_or_keep(&mut part[position], &states, why)?;
             }
         }
     }
@@ -455,8 +456,10 @@ impl<'a> Planner<'a> {
             Ok(read <= MAX_LATER_UPDATES && differences.len() <= MAX_DIFFERENCES)
         };
         // Otherwise each part would decode all of the writes, and all earlier parts.
-        let is_skipped =
-            |at| self.later.is_own_undo(at).unwrap_or(false) || (skips_own && self.later.is_own(at).unwrap_or(false));
+        let is_skipped = |at| {
+            self.later.is_own_undo(at).unwrap_or(false)
+                || (skips_own && self.later.is_being_undone(at).unwrap_or(false))
+        };
         let mut is_within_limits = Ok(true);
         self.changes.source.state().changes_at(
             self.latest.store,
@@ -472,13 +475,13 @@ impl<'a> Planner<'a> {
     }
 
     /// Marks what the write gave, and the undo does not take.
-    fn name_remainder(&self, part: &mut [Reversal]) -> Result<(), StoreError> {
+    fn mark_remaining_access(&self, part: &mut [Reversal]) -> Result<(), StoreError> {
         let States { before, now, planned } = &self.attribute_states(part);
         for reversal in part.iter_mut().filter(|reversal| reversal.is_moved() || reversal.target != reversal.before) {
             let gives = |to| {
                 self.effects.of(reversal.key(), (&reversal.before, before), to, Precision::Tuples).map(|it| it.gives)
             };
-            reversal.remains =
+            reversal.leaves_access =
                 gives((&reversal.written, now))? && (reversal.is_moved() || gives((&reversal.target, planned))?);
         }
         Ok(())
@@ -486,7 +489,7 @@ impl<'a> Planner<'a> {
 
     /// Marks what was treated as a ban, and gives access if it is a right: what the write added and the undo leaves, and what
     /// the undo restores against a later revocation.
-    fn name_possible_rights(&self, part: &mut [Reversal]) -> Result<(), StoreError> {
+    fn mark_exclusions_that_grant(&self, part: &mut [Reversal]) -> Result<(), StoreError> {
         let States { before, now, planned } = &self.attribute_states(part);
         let mut widened = Vec::new();
         for reversal in part.iter_mut() {
@@ -494,7 +497,7 @@ impl<'a> Planner<'a> {
             let (was, will_be): (Side<'_>, Side<'_>) =
                 ((&reversal.before[..], before), (&reversal.target[..], planned));
             if self.effects.widens(key, was, will_be)? {
-                reversal.remains |= self.effects.widens(key, was, (&reversal.written[..], now))?;
+                reversal.leaves_access |= self.effects.widens(key, was, (&reversal.written[..], now))?;
             } else if self.effects.widens(key, (&reversal.current[..], now), will_be)? {
                 widened.push(reversal);
             }
@@ -503,7 +506,7 @@ impl<'a> Planner<'a> {
         let deleted = self.later.intents(IntentKind::Deletion, &keys, self.at)?;
         let touched = self.later.intents(IntentKind::Touch, &keys, self.at)?;
         for reversal in widened {
-            reversal.is_contested = reversal.revocation(&deleted, &touched).is_some();
+            reversal.overrides_revocation = reversal.contradicting_write(&deleted, &touched).is_some();
         }
         Ok(())
     }
