@@ -52,9 +52,9 @@ async fn run(
     prepared: &PreparedWorkload,
     turn: u32,
 ) -> Result<LoadResult, Failure> {
-    let scripts = prepared.scripts(args, load, &format!("{:08x}-{turn}", rand::random::<u32>()));
+    let sequences = prepared.sequences(args, load, &format!("{:08x}-{turn}", rand::random::<u32>()));
     let stage = stage.clone();
-    let running = tokio::task::spawn_blocking(move || stage.run(load, scripts));
+    let running = tokio::task::spawn_blocking(move || stage.run(load, sequences));
     running.await.map_err(|_| Failure::new("the generator panicked"))?
 }
 

@@ -58,21 +58,26 @@ fn freshness(lag: ReadConsistency) -> Result<ConsistencyPreference, Failure> {
 pub(super) async fn prepare_copy(
     any: &Connection,
     lane: &NodeConnection,
-    wanted: &WorkloadSpec<'_>,
+    spec: &WorkloadSpec<'_>,
 ) -> Result<PreparedWorkload, Failure> {
-    let freshness = freshness(wanted.lag)?;
-    let zookie = Requirement::MinimizeLatency(true);
-    let prepared = |operations| PreparedWorkload { operations, by: WriteMethod::Write, zookie, loaded: None };
-    if wanted.workload == Workload::Empty {
+    let freshness = freshness(spec.consistency)?;
+    let initial_consistency = Requirement::MinimizeLatency(true);
+    let prepared = |operations| PreparedWorkload {
+        operations,
+        write_method: WriteMethod::Write,
+        initial_consistency,
+        import: None,
+    };
+    if spec.workload == Workload::Empty {
         return Ok(prepared(Arc::from([empty()])));
     }
     let missing = || {
-        let what = format!("the server has no data for --tuples {} and this --seed", wanted.dataset.size());
+        let what = format!("the server has no data for --tuples {} and this --seed", spec.dataset.size());
         Failure::usage(what)
             .hint("measure a cluster with --openfga, then copy its stores with quorate migrate to-openfga")
     };
     let store = known_store(any).await?.ok_or_else(missing)?;
-    let check = wanted.dataset.mark_query().to_check(Consistency::default());
+    let check = spec.dataset.mark_query().to_check(Consistency::default());
     let mark = Operation::new(Call::Check, &check, Expected::Decision(true), 1);
     let mark = translated(&mark, &store, freshness).expect("it is a check");
     match lane.clone().perform(&mark).await {
@@ -81,10 +86,10 @@ pub(super) async fn prepare_copy(
         Err(status) => return Err(Failure::new(status.message().to_owned())),
     }
     let only_checks = || Failure::usage("--openfga-only needs a --workload of single checks, or empty");
-    if wanted.workload == Workload::Mix {
+    if spec.workload == Workload::Mix {
         return Err(only_checks());
     }
-    let operations = wanted.workload.prepare(wanted.dataset, wanted.args, None, wanted.seed)?;
+    let operations = spec.workload.prepare(spec.dataset, spec.args, None, spec.seed)?;
     Ok(prepared(all_translated(&operations, &store, freshness).ok_or_else(only_checks)?))
 }
 
@@ -103,7 +108,12 @@ async fn prepare(
     }
     let operations = all_translated(&prepared.operations, &store, freshness);
     let operations = operations.ok_or_else(|| Failure::usage("--openfga needs a --workload of single checks"))?;
-    Ok(PreparedWorkload { operations, by: prepared.by, zookie: prepared.zookie.clone(), loaded: None })
+    Ok(PreparedWorkload {
+        operations,
+        write_method: prepared.write_method,
+        initial_consistency: prepared.initial_consistency.clone(),
+        import: None,
+    })
 }
 
 /// The id of the benchmark's store, if it exists.

@@ -31,29 +31,29 @@ pub(super) enum OperationSequence {
     Writes(NewRelationships),
     /// Those prepared, and now and then a write.
     Mixed {
-        turn: OperationCycle,
+        reads: OperationCycle,
         writes: NewRelationships,
-        share: f64,
+        write_share: f64,
         random: Box<StdRng>,
     },
     /// Own writes, and checks of them.
-    Own(Box<ReadYourWrites>),
+    ReadYourWrites(Box<ReadYourWrites>),
 }
 
 impl OperationSequence {
     /// The next operation. Pass its result to `learn` before asking for another one.
     pub(super) fn next(&mut self) -> Operation {
         match self {
-            Self::Prepared(turn) => turn.next(),
+            Self::Prepared(cycle) => cycle.next(),
             Self::Writes(writes) => writes.next(),
-            Self::Mixed { turn, writes, share, random } => {
-                if random.random_bool(*share) {
+            Self::Mixed { reads, writes, write_share, random } => {
+                if random.random_bool(*write_share) {
                     writes.next()
                 } else {
-                    turn.next()
+                    reads.next()
                 }
             }
-            Self::Own(own) => own.next(),
+            Self::ReadYourWrites(session) => session.next(),
         }
     }
 
@@ -62,7 +62,7 @@ impl OperationSequence {
         match self {
             Self::Prepared(_) => {}
             Self::Writes(writes) | Self::Mixed { writes, .. } => writes.learn(answer),
-            Self::Own(own) => own.learn(answer),
+            Self::ReadYourWrites(session) => session.learn(answer),
         }
     }
 
@@ -70,7 +70,7 @@ impl OperationSequence {
     pub(super) fn last_written(&self) -> Option<Query> {
         match self {
             Self::Writes(writes) | Self::Mixed { writes, .. } => writes.last_written.clone(),
-            Self::Prepared(_) | Self::Own(_) => None,
+            Self::Prepared(_) | Self::ReadYourWrites(_) => None,
         }
     }
 }
@@ -107,7 +107,7 @@ pub(super) enum WriteMethod {
 /// Writes relationships that nobody wrote before.
 #[derive(Debug)]
 pub(super) struct NewRelationships {
-    by: WriteMethod,
+    method: WriteMethod,
     name: String,
     items: u64,
     /// The number of documents of the flat part, if those get new viewers. Otherwise new documents get one viewer.
@@ -119,8 +119,8 @@ pub(super) struct NewRelationships {
 
 impl NewRelationships {
     /// `name` must be of this client, and of this run, alone.
-    pub(super) fn new(by: WriteMethod, name: String, items: u64, flat_documents: Option<u64>) -> Self {
-        Self { by, name, items, flat_documents, written: 0, pending: false, last_written: None }
+    pub(super) fn new(method: WriteMethod, name: String, items: u64, flat_documents: Option<u64>) -> Self {
+        Self { method, name, items, flat_documents, written: 0, pending: false, last_written: None }
     }
 
     /// The document and the user of a relationship.
@@ -136,7 +136,7 @@ impl NewRelationships {
         self.pending = true;
         let pairs = (0..self.items).map(|at| self.pair(self.written + at));
         let relationships = pairs.map(|(document, user)| viewer(document, user));
-        match self.by {
+        match self.method {
             WriteMethod::Import => {
                 let request = ImportBulkRelationshipsRequest { relationships: relationships.collect() };
                 Operation::new(Call::Import, &request, Expected::Loaded(self.items), self.items)
@@ -188,28 +188,28 @@ fn update(relationship: Relationship, change: Change) -> RelationshipUpdate {
 #[derive(Debug)]
 pub(super) struct ReadYourWrites {
     name: String,
-    share: f64,
+    write_share: f64,
     random: StdRng,
     /// Whether the reader may view each document, and how often its name was given up: a write that failed may still take
     /// effect much later.
     documents: Vec<(bool, u32)>,
-    zookie: Requirement,
+    consistency: Requirement,
     pending: Option<(usize, bool)>,
 }
 
 impl ReadYourWrites {
-    /// `zookie` is of any time before; with [`Requirement::FullyConsistent`], no zookie is used.
-    pub(super) fn new(name: String, share: f64, zookie: Requirement, random: StdRng) -> Self {
-        Self { name, share, random, documents: vec![(false, 0); OWN_DOCUMENTS], zookie, pending: None }
+    /// `consistency` has a zookie of any earlier time; with [`Requirement::FullyConsistent`], no zookie is used.
+    pub(super) fn new(name: String, write_share: f64, consistency: Requirement, random: StdRng) -> Self {
+        Self { name, write_share, random, documents: vec![(false, 0); OWN_DOCUMENTS], consistency, pending: None }
     }
 
     fn next(&mut self) -> Operation {
         let at = self.random.random_range(0..OWN_DOCUMENTS);
         let (allowed, generation) = self.documents[at];
         let document = format!("o{}-{at}-{generation}", self.name);
-        if !self.random.random_bool(self.share) {
+        if !self.random.random_bool(self.write_share) {
             let query = Query::new(document, "view", READER, allowed);
-            let consistency = Consistency { requirement: Some(self.zookie.clone()) };
+            let consistency = Consistency { requirement: Some(self.consistency.clone()) };
             return Operation::new(Call::Check, &query.to_check(consistency), Expected::Decision(allowed), 1);
         }
         self.pending = Some((at, !allowed));
@@ -227,8 +227,8 @@ impl ReadYourWrites {
         match answer {
             Some(OperationResult::Right(zookie)) => {
                 *allowed = gives;
-                if let (Some(token), Requirement::AtLeastAsFresh(_)) = (zookie, &self.zookie) {
-                    self.zookie = Requirement::AtLeastAsFresh(ZedToken { token: token.clone() });
+                if let (Some(token), Requirement::AtLeastAsFresh(_)) = (zookie, &self.consistency) {
+                    self.consistency = Requirement::AtLeastAsFresh(ZedToken { token: token.clone() });
                 }
             }
             Some(OperationResult::Wrong(_)) | None => (*allowed, *generation) = (false, *generation + 1),
@@ -284,27 +284,27 @@ mod tests {
     #[test]
     fn own_writes_are_expected_with_their_zookie_and_not_after_a_failure() {
         let start = Requirement::AtLeastAsFresh(ZedToken { token: "start".to_owned() });
-        let mut own = ReadYourWrites::new("r-0".to_owned(), 0.5, start, StdRng::seed_from_u64(1));
+        let mut session = ReadYourWrites::new("r-0".to_owned(), 0.5, start, StdRng::seed_from_u64(1));
         let mut checks = 0;
         let mut writes = 0;
         for turn in 0..1000 {
-            let operation = own.next();
+            let operation = session.next();
             if operation.call == Call::Check {
                 let request = CheckPermissionRequest::decode(operation.body.clone()).unwrap();
                 let requirement = request.consistency.unwrap().requirement;
-                assert_eq!(requirement.as_ref(), Some(&own.zookie));
+                assert_eq!(requirement.as_ref(), Some(&session.consistency));
                 checks += 1;
-                own.learn(Some(&OperationResult::Right(None)));
+                session.learn(Some(&OperationResult::Right(None)));
             } else if turn % 7 == 0 {
-                let (at, _) = own.pending.unwrap();
-                let before = own.documents[at].1;
-                own.learn(None);
-                assert_eq!(own.documents[at], (false, before + 1));
+                let (at, _) = session.pending.unwrap();
+                let before = session.documents[at].1;
+                session.learn(None);
+                assert_eq!(session.documents[at], (false, before + 1));
             } else {
-                let (at, gives) = own.pending.unwrap();
-                own.learn(Some(&OperationResult::Right(Some(format!("z{turn}")))));
-                assert_eq!(own.documents[at].0, gives);
-                assert_eq!(own.zookie, Requirement::AtLeastAsFresh(ZedToken { token: format!("z{turn}") }));
+                let (at, gives) = session.pending.unwrap();
+                session.learn(Some(&OperationResult::Right(Some(format!("z{turn}")))));
+                assert_eq!(session.documents[at].0, gives);
+                assert_eq!(session.consistency, Requirement::AtLeastAsFresh(ZedToken { token: format!("z{turn}") }));
                 writes += 1;
             }
         }

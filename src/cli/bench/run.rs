@@ -38,16 +38,16 @@ pub(crate) async fn run(args: BenchArgs) -> Result<Exit, Failure> {
     let timeout = args.connection.timeout_or(DEFAULT_TIMEOUT);
     let metadata = RequestMetadata::new(authorization, store, timeout);
     let target = Target::new(&args, &endpoints, &metadata)?;
-    let wanted = WorkloadSpec {
+    let spec = WorkloadSpec {
         dataset: &dataset,
         workload: args.workload,
         args: &args.what,
-        lag: args.consistency,
+        consistency: args.consistency,
         zookie: args.zookie.as_deref(),
         seed: args.seed,
-        loads: !args.no_load,
+        imports_dataset: !args.no_load,
     };
-    let prepared = target.prepare(&wanted).await?;
+    let prepared = target.prepare(&spec).await?;
     let points = start_points(&args, &endpoints, &metadata, &prepared).await?;
     let stage = LoadSetup {
         endpoints,
@@ -59,7 +59,7 @@ pub(crate) async fn run(args: BenchArgs) -> Result<Exit, Failure> {
         pids: args.pid.clone(),
     };
     let setting = setting(&args, &dataset, &stage, &prepared);
-    if let Some(loaded) = prepared.loaded {
+    if let Some(loaded) = prepared.import {
         let rate = loaded.relationships as f64 / loaded.took.as_secs_f64();
         note(format_args!("loaded {} relationships in {:.1?}, {rate:.0}/s", loaded.relationships, loaded.took));
     }
@@ -91,7 +91,7 @@ async fn start_points(
         Workload::Write | Workload::Mix | Workload::ReadYourWrites => {}
         _ => return Err(Failure::usage("--points needs --workload write, mix or read-your-writes")),
     }
-    let held = match &prepared.zookie {
+    let held = match &prepared.initial_consistency {
         Requirement::AtLeastAsFresh(token) => Zookie::decode(&token.token).ok(),
         _ => None,
     };
@@ -112,9 +112,9 @@ async fn measure(
     let mut levels = Levels::new(args);
     let mut measured: Vec<LoadResult> = Vec::new();
     while let Some(load) = levels.next(measured.last()) {
-        let scripts = prepared.scripts(args, load, &format!("{run:08x}-{}", measured.len()));
+        let sequences = prepared.sequences(args, load, &format!("{run:08x}-{}", measured.len()));
         let stage = stage.clone();
-        let running = tokio::task::spawn_blocking(move || stage.run(load, scripts));
+        let running = tokio::task::spawn_blocking(move || stage.run(load, sequences));
         let mut level = running.await.map_err(|_| Failure::new("the generator panicked"))??;
         if level.measurements.wrong == 0 {
             let lost = target.wrong_answers(&level.written).await?;
@@ -153,7 +153,7 @@ fn setting(args: &BenchArgs, dataset: &Dataset, stage: &LoadSetup, prepared: &Pr
         threads: stage.threads,
         warm_up: stage.warm_up,
         seconds: stage.seconds,
-        loaded: prepared.loaded,
+        loaded: prepared.import,
     }
 }
 

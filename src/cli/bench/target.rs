@@ -41,11 +41,11 @@ impl Target {
     }
 
     /// Loads the dataset if necessary, and prepares the requests.
-    pub(super) async fn prepare(&self, wanted: &WorkloadSpec<'_>) -> Result<PreparedWorkload, Failure> {
+    pub(super) async fn prepare(&self, spec: &WorkloadSpec<'_>) -> Result<PreparedWorkload, Failure> {
         match self {
-            Self::Cluster { any, each } => prepare_cluster(any, each, wanted).await,
-            Self::Openfga { any, lane } => openfga::prepare_copy(any, lane, wanted).await,
-            Self::Etcd { lane } => prepare_etcd(lane, wanted).await,
+            Self::Cluster { any, each } => prepare_cluster(any, each, spec).await,
+            Self::Openfga { any, lane } => openfga::prepare_copy(any, lane, spec).await,
+            Self::Etcd { lane } => prepare_etcd(lane, spec).await,
         }
     }
 
@@ -63,19 +63,19 @@ impl Target {
 async fn prepare_cluster(
     any: &Connection,
     each: &[Connection],
-    wanted: &WorkloadSpec<'_>,
+    spec: &WorkloadSpec<'_>,
 ) -> Result<PreparedWorkload, Failure> {
-    let dataset = wanted.dataset;
-    if wanted.workload == Workload::Empty {
+    let dataset = spec.dataset;
+    if spec.workload == Workload::Empty {
         let operations = Arc::from([workload::empty()]);
         return Ok(PreparedWorkload {
             operations,
-            by: WriteMethod::Write,
-            zookie: Requirement::FullyConsistent(true),
-            loaded: None,
+            write_method: WriteMethod::Write,
+            initial_consistency: Requirement::FullyConsistent(true),
+            import: None,
         });
     }
-    let loaded = if wanted.loads { dataset_import::load(any, dataset, SCHEMA).await? } else { None };
+    let import = if spec.imports_dataset { dataset_import::load(any, dataset, SCHEMA).await? } else { None };
     let Some(token) = dataset_import::mark(any, dataset).await? else {
         let what = format!("the cluster has no data for --tuples {} and this --seed", dataset.size());
         return Err(
@@ -85,8 +85,8 @@ async fn prepare_cluster(
     for node in each {
         dataset_import::settle(node, dataset).await?;
     }
-    let token = wanted.zookie.map_or(token, |token| ZedToken { token: token.to_owned() });
-    let requirement = match wanted.lag {
+    let token = spec.zookie.map_or(token, |token| ZedToken { token: token.to_owned() });
+    let requirement = match spec.consistency {
         ReadConsistency::Default => None,
         ReadConsistency::Minimize => Some(Requirement::MinimizeLatency(true)),
         ReadConsistency::Fresh => Some(Requirement::AtLeastAsFresh(token.clone())),
@@ -94,41 +94,41 @@ async fn prepare_cluster(
         ReadConsistency::Exact => Some(Requirement::AtExactSnapshot(token.clone())),
     };
     // A client that reads its own writes always names a consistency, since a server's default may not show them.
-    let zookie = match wanted.lag {
+    let initial_consistency = match spec.consistency {
         ReadConsistency::Default | ReadConsistency::Full => Requirement::FullyConsistent(true),
         ReadConsistency::Minimize | ReadConsistency::Fresh | ReadConsistency::Exact => {
             Requirement::AtLeastAsFresh(token)
         }
     };
     let consistency = requirement.map(|requirement| Consistency { requirement: Some(requirement) });
-    let operations = wanted.workload.prepare(dataset, wanted.args, consistency.as_ref(), wanted.seed)?;
-    let by = if wanted.workload == Workload::Import { WriteMethod::Import } else { WriteMethod::Write };
-    Ok(PreparedWorkload { operations, by, zookie, loaded })
+    let operations = spec.workload.prepare(dataset, spec.args, consistency.as_ref(), spec.seed)?;
+    let write_method = if spec.workload == Workload::Import { WriteMethod::Import } else { WriteMethod::Write };
+    Ok(PreparedWorkload { operations, write_method, initial_consistency, import })
 }
 
-async fn prepare_etcd(lane: &NodeConnection, wanted: &WorkloadSpec<'_>) -> Result<PreparedWorkload, Failure> {
-    let serializable = match wanted.lag {
+async fn prepare_etcd(lane: &NodeConnection, spec: &WorkloadSpec<'_>) -> Result<PreparedWorkload, Failure> {
+    let serializable = match spec.consistency {
         ReadConsistency::Minimize => true,
         ReadConsistency::Default | ReadConsistency::Full => false,
         ReadConsistency::Fresh | ReadConsistency::Exact => {
             return Err(Failure::usage("--etcd needs --consistency full or minimize"));
         }
     };
-    let operations = match wanted.workload {
+    let operations = match spec.workload {
         Workload::Empty => Arc::from([workload::empty()]),
         Workload::Write => Arc::from([]),
         Workload::Flat | Workload::Mix => {
-            if wanted.loads {
-                etcd::load(lane, wanted.dataset).await?;
+            if spec.imports_dataset {
+                etcd::load(lane, spec.dataset).await?;
             }
-            etcd::reads(wanted.dataset, serializable, wanted.seed)
+            etcd::reads(spec.dataset, serializable, spec.seed)
         }
         _ => return Err(Failure::usage("--etcd needs --workload write, flat, mix or empty")),
     };
     Ok(PreparedWorkload {
         operations,
-        by: WriteMethod::EtcdPut,
-        zookie: Requirement::FullyConsistent(true),
-        loaded: None,
+        write_method: WriteMethod::EtcdPut,
+        initial_consistency: Requirement::FullyConsistent(true),
+        import: None,
     })
 }
