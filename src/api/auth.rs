@@ -275,21 +275,22 @@ impl Middleware<Body> for RequireKey {
             return Box::pin(std::future::ready(Ok(Status::unimplemented("").into_http())));
         }
         let end = method.and_then(|method| self.stream_end(&request, method));
-        // Apply refuses the change of a removed key, and the client must learn of one that was made.
-        let guards_first =
+        // A read checks its key again before it answers. A write does not: apply refuses the write of a removed key, and the client
+        // must learn of a write that was committed.
+        let rechecks_key =
             end.is_some() && write.is_none() && !admitted.client().is_change && may_outlast_its_key(&request);
         if let Some(StreamEnd { at_s, is_admitted }) = end.as_ref().filter(|_| is_stream) {
             let guarded = |body: Body| ExpiringBody::request(body, *at_s).while_admitted(Arc::clone(is_admitted));
             request = request.map(|body| Body::new(guarded(body)));
         }
-        // A check is too frequent, and its answer too small, for an account in advance.
+        // Single checks are frequent and small, so their unread bytes are not tracked in advance.
         if method.is_some_and(|method| !method.has(Property::OneCheck)) {
             admitted.open_unread();
         }
         if !request.body().is_end_stream() {
             request.extensions_mut().insert(admitted.clone());
         }
-        with_permit(sampling_cpu(call(request)), admitted, write, end.map(|end| (end, guards_first)))
+        with_permit(sampling_cpu(call(request)), admitted, write, end.map(|end| (end, rechecks_key)))
     }
 }
 
@@ -317,10 +318,10 @@ fn with_permit<E: Send + 'static>(
         if let Some(write) = write {
             write.explain_answer(response.headers_mut());
         }
-        if let Some((StreamEnd { at_s, is_admitted }, guards_first)) = end {
+        if let Some((StreamEnd { at_s, is_admitted }, rechecks_key)) = end {
             response = response.map(|body| {
                 let body = ExpiringBody::answer(body, at_s, ()).while_admitted(is_admitted);
-                Body::new(if guards_first { body.including_first() } else { body })
+                Body::new(if rechecks_key { body.including_first() } else { body })
             });
         }
         let counted = move |frame: Frame<_>| frame.map_data(|bytes| admitted.count_until_sent(bytes));

@@ -191,7 +191,7 @@ impl<H: Handler> Call<H> {
                 if respond.poll_reset(context).is_ready() {
                     return Poll::Ready(None);
                 }
-                // The move to a task polls the call again, in time for a later deadline.
+                // A longer timeout needs no timer yet: before it ends, the call moves to its own task, which polls it again.
                 let timeout = timeout.filter(|timeout| *timeout <= SHORT_TIME || shared.has_own_task(place));
                 let Some(timeout) = timeout else { return Poll::Pending };
                 ready!(timer.get_or_insert_with(|| Box::pin(sleep_until(arrived + timeout))).poll_unpin(context));

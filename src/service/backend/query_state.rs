@@ -31,9 +31,9 @@ impl<'a> From<&'a Consistency> for QueryState<'a> {
 }
 
 impl Backend {
-    /// Keeps a query about permissions from getting around suspensions by naming an earlier state: it has no answer
-    /// about those who were suspended since. A node knows only those that it has applied, so the ceiling holds for its
-    /// own state here, too. A call that is declared to be about the past lets nobody in, and is exempt.
+    /// Adds later suspensions to a query at an exact revision, so that naming an old revision gets around none. This node
+    /// knows only the suspensions that it has applied, so it must first meet the limit on staleness. A call that is declared
+    /// to be about the past grants no access, and is exempt.
     pub(crate) async fn with_later_suspensions(
         &self,
         call: Call,
@@ -55,8 +55,9 @@ impl Backend {
             return Err(Error::new(ErrorCode::RevisionExpired, message));
         }
         read_context.suspended = history.subjects(call.store, at, is_of_present);
-        // The client has chosen this state, however old: only a silence that lasts counts, not one that has ended since.
-        read_context.silent = self.with_gates(self.silent_sources(call, Revision::new(u64::MAX))?, call.store, at)?;
+        // The client has chosen this revision, however old. So count the sources that are silent now, not those that have caught up.
+        let after_all_writes = Revision::new(u64::MAX);
+        read_context.silent = self.with_gates(self.silent_sources(call, after_all_writes)?, call.store, at)?;
         Ok(read_context)
     }
 
