@@ -25,8 +25,10 @@ const THREE: [Member; 3] = [Member::voter(0), Member::voter(10), Member::voter(1
 /// Asserts that `history`, which returns whether a deposed leader was confirmed, ends so with the bug and only with it.
 #[track_caller]
 fn needs_the_bug<F: Future<Output = bool>>(bug: Mutant, history: impl Fn() -> F) {
-    assert!(!run(history()), "a deposed leader was confirmed");
-    assert!(bug.during(|| run(history())), "{bug:?} is not caught");
+    // Election timeouts are random, so a rare history gives the bug no opportunity.
+    const HISTORIES: usize = 3;
+    assert!(!(0..HISTORIES).any(|_| run(history())), "a deposed leader was confirmed");
+    assert!((0..HISTORIES).any(|_| bug.during(|| run(history()))), "{bug:?} is not caught");
 }
 
 /// Both followers take an entry, but their replies are late, and they elect another leader. A read begins at the old one. The
