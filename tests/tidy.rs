@@ -49,13 +49,14 @@ const SERVING: [&str; 5] =
     ["src/api/", "src/service/", "src/server/node/admin.rs", "src/raft/members/", "src/raft/network/inbound.rs"];
 
 /// Files there whose tasks propose nothing in a caller's name.
-const SPAWN_WITHOUT_AUTHOR: [&str; 10] = [
+const SPAWN_WITHOUT_AUTHOR: [&str; 11] = [
     "src/api/http2/", // spawns whole calls, which set their authors themselves
     "src/api/monitoring.rs",
     "src/service/enforcement/",
     "src/service/lookup/",
     "src/service/openfga/lists.rs",
     "src/service/overload/runtime_lag.rs",
+    "src/service/sources/tombstones.rs",
     "src/service/stores/copy_stream.rs",
     "src/service/tuples/export.rs",
     "src/service/tuples/read.rs",
