@@ -27,7 +27,7 @@ const EXAMPLES: &str = "\
 Examples:
   zed backup create spicedb.zedbackup
   quorate migrate from-backup spicedb.zedbackup
-  quorate migrate from-backup spicedb.zedbackup --skip 120000   continue an interrupted load
+  quorate migrate from-backup spicedb.zedbackup --skip 120000   continue, if the error suggests it
 
 The schema of the file is written first; if it cannot be used, nothing is written. Relationships keep their caveats and \
 expirations. Loading a file again is safe, but it restores relationships that were deleted since.";
@@ -93,6 +93,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: FromBackupArgs) -> Re
         zookie = first.publish_after(stage, &mut interrupt).await?;
     }
     let mut batches = read_ahead(reader, size, args.skip);
+    let may_skip = first.as_ref().is_none_or(RestrictionsFirst::may_skip);
     let mut on_their_way = FuturesOrdered::new();
     let mut done = args.skip;
     let mut retries = 0;
@@ -105,7 +106,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: FromBackupArgs) -> Re
                 () = interrupt.asked() => {
                     bar.finish_and_clear();
                     let stopped = format!("stopped after {} relationships were written", done - args.skip.min(done));
-                    return Err(with_resume_hint(Failure::with_exit(interrupt.exit(), stopped), done));
+                    return Err(with_resume_hint(Failure::with_exit(interrupt.exit(), stopped), done, may_skip));
                 }
                 Some(written) = on_their_way.next() => match written {
                     Ok((batch, token, repeated)) => {
@@ -119,7 +120,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: FromBackupArgs) -> Re
                     }
                     Err(failure) => {
                         bar.finish_and_clear();
-                        return Err(with_resume_hint(failure, done));
+                        return Err(with_resume_hint(failure, done, may_skip));
                     }
                 },
                 batch = batches.recv(), if ended.is_none() && on_their_way.len() < IN_FLIGHT => match batch {
@@ -134,7 +135,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: FromBackupArgs) -> Re
     RestrictionsFirst::second_pass(first.as_ref(), Box::pin(pass)).await?;
     bar.finish_and_clear();
     if let Some(Err(error)) = ended {
-        return Err(with_resume_hint(Failure::usage(format!("{}: {error}", args.file.display())), done));
+        return Err(with_resume_hint(Failure::usage(format!("{}: {error}", args.file.display())), done, may_skip));
     }
     report(connection.json, done - args.skip.min(done), retries, &zookie, started.elapsed())
 }
@@ -150,9 +151,10 @@ fn report(as_json: bool, count: u64, retries: u64, zookie: &str, took: Duration)
     Ok(Exit::Done)
 }
 
-fn with_resume_hint(failure: Failure, done: u64) -> Failure {
+fn with_resume_hint(failure: Failure, done: u64, may_skip: bool) -> Failure {
     match done {
         0 => failure,
+        _ if !may_skip => failure.hint("to continue, repeat the command with --keep instead of --replace"),
         _ => failure.hint(format!(
             "the first {done} relationships are written; continue with --skip {done} instead of --replace"
         )),
@@ -217,7 +219,7 @@ async fn make_ready(destination: &Destination, schema: &str, args: &FromBackupAr
             note(format_args!("deleted {deleted} relationships from the cluster"));
         } else if !args.keep && args.skip == 0 {
             return Err(Failure::new(format!("the cluster already has relationships, for example {example}"))
-                .hint("--replace deletes them first, --keep adds to them, --skip continues an interrupted load"));
+                .hint("--replace deletes them first, --keep adds to them or continues an interrupted load"));
         }
     }
     let plan = destination.plan(schema).await?;

@@ -26,8 +26,14 @@ impl RestrictionsFirst {
     pub(super) async fn if_needed(destination: &Destination) -> Result<Option<Self>, Failure> {
         let Some(order) = destination.needed_order().await? else { return Ok(None) };
         let is_in_use = destination.content().await?.1.is_some();
-        let is_needed = is_in_use || order.may_match_restriction(&Default::default());
+        let is_needed = is_in_use || order.has_restrictions();
         Ok(is_needed.then(|| Self { order, is_in_use, jobs: destination.load_jobs(), bar: progress(None) }))
+    }
+
+    /// Whether a later run may skip what this one has written. A user may be deleted in between: that run would skip her ban, but
+    /// write her grants.
+    pub(super) fn may_skip(&self) -> bool {
+        !self.order.has_restrictions()
     }
 
     /// Whether the first pass writes the relationship.

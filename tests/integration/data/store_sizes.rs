@@ -95,3 +95,48 @@ async fn an_import_that_stops_at_the_limit_says_how_much_it_wrote_and_how_to_und
         assert!(client.check("document:plan#view@user:bob", exactly(&ZedToken { token })).await.unwrap().allowed);
     }
 }
+
+/// If Eve is deleted after the stop, a `--skip` would pass over her ban, and write her grant.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_load_that_stops_among_its_grants_suggests_skip_only_if_no_relation_restricts() {
+    let cluster = Cluster::form(1).await;
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name).display().to_string();
+    let run = async |line: String| run_at(&cluster, 0, &line.split(' ').collect::<Vec<_>>()).await;
+    let (file, schema) = (path("lines.txt"), path("schema.zed"));
+    let grants: String = (0..1500).map(|n| viewer(&n.to_string()) + "\n").collect();
+    std::fs::write(&file, format!("document:plan#banned@user:eve\n{grants}{}", viewer("eve"))).unwrap();
+    for (store, view, may_skip) in [("bans", "viewer - banned", false), ("grants", "viewer", true)] {
+        // The expiration makes the import a job under both schemas.
+        let relations = "relation viewer: user | user with expiration\nrelation banned: user";
+        let text = format!(
+            "use expiration\ndefinition user {{}}\ndefinition document {{\n{relations}\npermission view = {view}\n}}"
+        );
+        std::fs::write(&schema, text).unwrap();
+        let backup = path(store);
+        for line in [
+            format!("store create {store}"),
+            format!("schema write {schema} --store {store}"),
+            format!("store limit {store} 1250"),
+        ] {
+            assert_eq!(run(line).await.code, Some(0));
+        }
+        let stopped = run(format!("relationship import {file} --batch 100 --in-flight 1 --store {store}")).await;
+        assert!(stopped.err.contains("limit of 1250") && stopped.err.contains("repeat the command"), "{stopped:?}");
+        assert_eq!(stopped.err.contains("--skip"), may_skip, "{stopped:?}");
+
+        for line in [
+            format!("store limit {store} --none"),
+            format!("relationship import {file} --store {store}"),
+            format!("migrate to-backup {backup} --store {store}"),
+            format!("relationship delete {} --store {store}", viewer("eve")),
+            format!("store limit {store} 1501"),
+        ] {
+            assert_eq!(run(line).await.code, Some(0));
+        }
+        // Only the last batch has a new relationship.
+        let stopped = run(format!("migrate from-backup {backup} --keep --store {store}")).await;
+        assert!(stopped.err.contains("limit of 1501") && stopped.err.contains("instead of --replace"), "{stopped:?}");
+        assert_eq!(stopped.err.contains("--skip"), may_skip, "{stopped:?}");
+    }
+}

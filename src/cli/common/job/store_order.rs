@@ -90,9 +90,14 @@ impl StoreOrder {
         self.active.is_none() || relations.any(|(name, restricts)| *restricts && fits(&filter.optional_relation, name))
     }
 
+    /// Whether any relation can restrict.
+    pub fn has_restrictions(&self) -> bool {
+        self.may_match_restriction(&RelationshipFilter::default())
+    }
+
     /// Whether writing a relationship can take access away: as a restriction, or by replacing one that holds for longer.
     fn may_writes_revoke(&self) -> bool {
-        self.has_qualifiers || self.may_match_restriction(&RelationshipFilter::default())
+        self.has_qualifiers || self.has_restrictions()
     }
 }
 

@@ -6,7 +6,8 @@
 //! last one counts.
 //!
 //! If a line can take access away, `import_staging` first writes all such lines as one job. Only grants are then left for the
-//! batches, and `--skip N` stays right.
+//! batches. If the schema has restrictions, no `--skip` is suggested: a user may have been deleted since the import began, and the
+//! next run would skip her ban, but write her grants.
 //!
 //! A batch that is refused for lack of space only grants access. Later batches may have bans, so they are still sent.
 
@@ -44,7 +45,7 @@ use crate::value_speller::{SpelledValues, ValueSpeller};
 const EXAMPLES: &str = "\
 Examples:
   quorate relationship import relationships.txt
-  quorate relationship import relationships.txt --skip 120000   continue an interrupted import
+  quorate relationship import relationships.txt --skip 120000   continue, if the error suggests it
   quorate relationship read --subject-type user | quorate relationship import -
   quorate relationship import readers.csv --dry-run             list what is wrong, and write nothing
 
@@ -142,8 +143,10 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ImportArgs) -> Result
     let needs_wait = &AtomicBool::new(false);
     let order = interrupt.unless_interrupted(StoreOrder::if_needed(cluster, PATIENCE)).await;
     let mut last_line = args.skip;
+    let mut may_skip = true;
     let jobs = &Arc::new(LoadJobs::new(cluster, PATIENCE));
     if let Some(order) = order.ok_or_else(|| stopped_in_staging(&interrupt, false))?? {
+        may_skip = !order.has_restrictions();
         let mut staging = Staging::new(connection, cluster, values, jobs, order, args.skip);
         let staged = jobs.while_loading(Box::pin(staging.write(records, size, usize::from(args.batch))));
         let staged = interrupt.unless_interrupted(staged).await;
@@ -268,7 +271,8 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ImportArgs) -> Result
     if let Some(stop) = stop {
         let count = stored.load(Ordering::Relaxed);
         let says_count = matches!(stop, ImportStop::Asked) && count == summary.relationships();
-        let mut failure = written.explain(connection, stop.explain(&args, unit, &summary, summary.relationships() > 0));
+        let failure = stop.explain(&args, unit, &summary, summary.relationships() > 0, may_skip);
+        let mut failure = written.explain(connection, failure);
         if count > 0 && !says_count {
             let count = counted(count, "relationship was", "relationships were");
             failure = failure.and(format_args!("in all, {count} written"));
@@ -327,7 +331,7 @@ fn stopped_in_staging(interrupt: &Interrupt, has_ended: bool) -> Failure {
 }
 
 fn explain_staging(stop: StagingStop, args: &ImportArgs, unit: &str, staging: &Staging<'_>) -> Failure {
-    let explain = |stop: ImportStop| stop.explain(args, unit, &ImportStats::new(args.skip), staging.has_records);
+    let explain = |stop: ImportStop| stop.explain(args, unit, &ImportStats::new(args.skip), staging.has_records, false);
     let failure = match stop {
         StagingStop::Line(error) => explain(ImportStop::Line(error)),
         StagingStop::Refused(refused) => explain(ImportStop::Refused(refused)),
@@ -349,8 +353,16 @@ enum ImportStop {
 }
 
 impl ImportStop {
-    /// Explains the stop, with the progress in `summary`, and whether the file had a relationship before.
-    fn explain(self, args: &ImportArgs, unit: &str, summary: &ImportStats, has_records: bool) -> Failure {
+    /// Explains the stop, with the progress in `summary`, and whether the file had a relationship before. Suggests
+    /// `--skip` only if `may_skip`.
+    fn explain(
+        self,
+        args: &ImportArgs,
+        unit: &str,
+        summary: &ImportStats,
+        has_records: bool,
+        may_skip: bool,
+    ) -> Failure {
         let mut done = summary.last_line();
         let failure = match self {
             Self::Asked => {
@@ -385,6 +397,9 @@ impl ImportStop {
             // The written relationships are in a line that is not complete, so `--skip` cannot continue after them.
             return if some { failure.hint(REPEAT) } else { failure };
         }
+        if !may_skip {
+            return failure.hint(REPEAT);
+        }
         failure.hint(format!(
             "everything up to {unit} {done} is written; to continue from there, repeat the command with --skip {done}"
         ))
@@ -416,7 +431,7 @@ mod tests {
         for (has_begun, is_written) in [(false, false), (true, true)] {
             let error = CallError::new(CallKind::KeyedWrite, "a:1", Status::new(Code::InvalidArgument, "said"));
             let stop = ImportStop::Refused(RefusedBatch { line: Some(2), done: 1, has_begun, error });
-            let message = stop.explain(&args, "line", &ImportStats::new(0), false).whole();
+            let message = stop.explain(&args, "line", &ImportStats::new(0), false, true).whole();
             assert!(message.starts_with("line 2: said"), "{message}");
             assert_eq!(message.contains("everything up to line 1 is written"), is_written, "{message}");
         }
