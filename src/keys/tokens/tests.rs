@@ -66,12 +66,15 @@ fn only_a_signed_token_of_the_issuer_for_the_audience_counts() {
         (json!({ "aud": null }), "another audience"),
         (json!({ "iss": "https://idp.test/" }), "does not name"),
         (json!({ "exp": now_s() - 60 }), "expired"),
+        (json!({ "cnf": { "jkt": "thumbprint" } }), "request a bearer token"),
+        (json!({ "cnf": { "x5t#S256": "thumbprint" } }), "request a bearer token"),
         (json!({ "sub": ["a", "b"] }), "no subject"),
         (json!({ "sub": "a\nb" }), "no subject"),
     ] {
         let refused = setup.admit(changed, Scope::Read).expect_err(why);
         assert!(matches!(&refused, Denied::Token(error) if error.message.contains(why)), "{refused:?}");
     }
+    setup.admit(json!({ "cnf": null, "act": { "cnf": {} } }), Scope::Read).expect("the token itself is not bound");
     assert!(matches!(setup.admit(json!({}), Scope::Write), Err(Denied::TokenScope { .. })));
     assert_eq!(setup.ring.admit(Some("a key"), Scope::Read).expect_err("unknown"), Denied::Wrong);
     // The signature of a remembered token, after other claims.

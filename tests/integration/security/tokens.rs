@@ -52,6 +52,7 @@ async fn token_claims_are_enforced_through_key_rotation_and_a_provider_outage() 
     for (claims, code, name) in [
         (json!({ "scope": "other" }), Code::PermissionDenied, "forbidden"),
         (json!({ "scope": "docs", "aud": "shop" }), Code::Unauthenticated, "auth_failed_invalid_bearer_token"),
+        (json!({ "scope": "docs", "cnf": { "jkt": "a" } }), Code::Unauthenticated, "auth_failed_invalid_bearer_token"),
     ] {
         let token = provider.token("shop", HOUR, claims);
         assert_eq!(with(&token).check(CHECK, fully()).await.expect_err(name).code(), code);
