@@ -234,14 +234,17 @@ impl Keyring {
         self.current.read().find(hash.into()).is_some()
     }
 
-    /// A key or a grant of the file that is bound to a store by this name.
+    /// A key or a grant of the file that is bound to a store by this name, or may be: a token's claim can have any name.
     pub fn file_key_for(&self, store: &StoreName) -> Option<String> {
         let (current, tokens, store) = (Arc::clone(&self.current.read()), self.tokens(), StoreRef::Name(store.clone()));
         let names_it = |entry: &KeyEntry| entry.named_stores().any(|named| *named == store);
         let mut keys = current.iter().filter_map(|known| known.entry.as_ref());
-        let mut grants = tokens.entries().flat_map(|issuer| issuer.grants.iter().map(|grant| issuer.as_key(grant)));
+        let mut grants =
+            tokens.entries().flat_map(|issuer| issuer.grants.iter().map(move |grant| (issuer.as_key(grant), grant)));
         let key = keys.find(|entry| names_it(entry)).map(|entry| format!("the key {}", entry.name));
-        key.or_else(|| grants.find(names_it).map(|entry| entry.name))
+        key.or_else(|| {
+            grants.find(|(entry, grant)| grant.stores_claim.is_some() || names_it(entry)).map(|(entry, _)| entry.name)
+        })
     }
 
     /// The first time at which a key of the file will expire.

@@ -143,3 +143,24 @@ async fn a_spiffe_bundle_gives_its_keys_for_tokens_and_a_file_without_any_gets_a
     node.inflict(crate::harness::Fault::Hangup);
     eventually("the token works", SETTLE_LIMIT, async || client.check(CHECK, fully()).await).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_claim_that_names_a_deleted_store_reaches_no_later_one_by_mistake() {
+    let home = tempfile::tempdir().unwrap();
+    let provider = Provider::start(None).await;
+    let file = home.path().join("keys.toml");
+    let tenants = "[[issuer.grant]]\nclaims = { scope = \"tenant\" }\nscopes = [\"read\"]\nstores_claim = \"org\"";
+    write_key_file(&file, &provider, tenants);
+    let flags = vec!["--key-file".to_owned(), file.display().to_string()];
+    let cluster = Cluster::form_with(1, Settings { flags, ..Settings::default() }).await;
+    for (line, is_done) in [
+        ("store create acme", true),
+        ("store delete acme --yes", true),
+        ("store create acme", false),
+        ("store create other", true),
+        ("store create acme --reuse-name", true),
+    ] {
+        let ran = run_at(&cluster, 0, &line.split(' ').collect::<Vec<_>>()).await;
+        assert_eq!((ran.code == Some(0), ran.err.contains("stores from org")), (is_done, !is_done), "{line}: {ran:?}");
+    }
+}
