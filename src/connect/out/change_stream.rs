@@ -135,7 +135,7 @@ pub(super) async fn follow<S: StoreApi, T: Target>(
     let mut reason = match target.reached() {
         None => Some("the target has no position yet".to_owned()),
         Some(reached) if reached.settings != settings => Some("the configuration of the output has changed".to_owned()),
-        Some(_) => None,
+        Some(_) => target.obstacle_to_resuming(),
     };
     let after = target.reached().filter(|_| reason.is_none()).cloned();
     let mut reader = match WatchReader::open(store, changes, after.as_ref()).await {
@@ -240,6 +240,10 @@ pub(crate) struct Transaction {
 pub(crate) trait Target: Send {
     /// The position up to which the target has stored everything.
     fn reached(&self) -> Option<&OutputPosition>;
+    /// Why the output must not resume from that position.
+    fn obstacle_to_resuming(&self) -> Option<String> {
+        None
+    }
     /// Passes an event to the target. It may be lost until [`Self::settle`] returns.
     fn receive(&mut self, event: TargetEvent) -> impl Future<Output = Result<(), ConnectorError>> + Send;
     /// Returns when all events and the position are stored. `history_hash` belongs to the last zookie, and `age` is the time

@@ -105,6 +105,10 @@ impl Target for PostgresRows {
         self.position_table.reached()
     }
 
+    fn obstacle_to_resuming(&self) -> Option<String> {
+        self.position_table.missing_history_hash()
+    }
+
     async fn receive(&mut self, event: TargetEvent) -> Result<(), ConnectorError> {
         match event {
             TargetEvent::SnapshotBegin => {

@@ -155,6 +155,17 @@ impl PositionTable {
         self.reached.as_ref()
     }
 
+    /// Why the position cannot show whether the cluster was rolled back, and the remedy.
+    pub(crate) fn missing_history_hash(&self) -> Option<String> {
+        (!self.has_history_hash).then(|| {
+            format!(
+                "the position cannot store the hash of the cluster's history; to resume in future, run as the table's owner: \
+                 ALTER TABLE {} ADD COLUMN history_hash text",
+                self.name("position")
+            )
+        })
+    }
+
     /// Returns an error if the schema has tables of another kind of output: they would not be kept up to date any more.
     pub(crate) fn require_settings(&self, settings: impl Fn(&str) -> bool) -> Result<(), ConnectorError> {
         if self.reached.as_ref().is_none_or(|reached| settings(&reached.settings)) {

@@ -431,6 +431,18 @@ async fn an_output_begins_anew_if_the_volumes_of_all_nodes_went_back() {
         assert!(begins_anew(&bench, to).await, "{to}");
     }
     assert_eq!(bench.told("passed.jsonl").relationships, bench.relationships().await);
+
+    // The table of an earlier version, and a role that may not alter it.
+    let (Some(postgres), Some(url)) = (&postgres, &url) else { return };
+    postgres.sql(&format!(
+        "ALTER TABLE quorate_all.position DROP COLUMN history_hash; CREATE ROLE guest LOGIN PASSWORD '{}'; \
+         GRANT ALL ON SCHEMA quorate_all TO guest; GRANT ALL ON ALL TABLES IN SCHEMA quorate_all TO guest",
+        postgres.secret().1
+    ));
+    let as_guest = url.replace("postgres@", "guest@");
+    assert!(begins_anew(&bench, &as_guest).await, "nothing shows that the history is the same");
+    postgres.sql("ALTER TABLE quorate_all.position ADD COLUMN history_hash text");
+    assert!(!begins_anew(&bench, &as_guest).await);
 }
 
 /// Tables and rows in one database.
