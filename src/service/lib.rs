@@ -63,8 +63,8 @@ pub use check::{BulkCheckAnswer, CheckAnswer, CheckService, Explain};
 pub use cluster::{ClusterAdmin, JoinAs, NodeGauges, NodePosition};
 pub use counters::{Count, CounterService};
 pub use enforcement::{
-    EnforcementService, Follow, FollowedSchema, FollowedSilences, NewPoint, PointEvent, PointLimits, PointList,
-    PointMessage, PointPosition, PointStream,
+    EnforcementService, Follow, FollowedSchema, FollowedSilences, NewPoint, POINT_LEASE, PointEvent, PointLimits,
+    PointList, PointMessage, PointPosition, PointStream,
 };
 pub use evaluation::{Explained, ItemAnswer};
 pub use floors::{FloorService, FloorsAnswer};

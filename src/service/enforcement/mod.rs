@@ -23,6 +23,7 @@ pub use administration::PointList;
 pub use feed::PointStream;
 pub use messages::{Follow, FollowedSchema, FollowedSilences, NewPoint, PointEvent, PointMessage, PointPosition};
 pub use quorate_core::schema::PointLimits;
+pub use session::LEASE as POINT_LEASE;
 
 use crate::backend::Backend;
 

@@ -24,7 +24,7 @@ use crate::backend::{Backend, proposal_result};
 use crate::stream_sender::{StreamError, StreamSender};
 
 /// Duration of a lease. A silent point delays a write for that long.
-pub(super) const LEASE: Duration = Duration::from_secs(3);
+pub const LEASE: Duration = Duration::from_secs(3);
 /// Limit of pending renewals for one point. It sends one each second.
 const MAX_PENDING_RENEWALS: usize = 8;
 /// How long a renewal waits for this node to confirm the age of its state.

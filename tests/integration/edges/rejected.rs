@@ -6,7 +6,7 @@ use tonic::Code;
 
 use super::process::Edge;
 use super::{QUERY, TUPLE, comes_to, key_file_for_followers};
-use crate::harness::{Cluster, KEY, SCHEMA, SETTLE_LIMIT, Settings, eventually, run, run_at, touch};
+use crate::harness::{Cluster, KEY, Proxy, SCHEMA, SETTLE_LIMIT, Settings, eventually, run, run_at, touch};
 
 /// The directories of two edges that have written their copies. The second takes a rejection for an outage.
 async fn sound_and_mutant(endpoint: &str, key: &str, flags: &[&str]) -> (TempDir, TempDir) {
@@ -69,7 +69,9 @@ async fn an_edge_of_a_deleted_store_allows_nothing_nor_do_its_followers_or_its_s
     must(&["schema", "write", &schema, "--store", "acme"]).await;
     must(&["relationship", "touch", TUPLE, "--store", "acme"]).await;
     let relay = Edge::follow(&address, KEY, &[&FLAGS[..], &["--key-file", &keys]].concat()).await;
-    let (first, below, away_below, away) = tokio::join!(
+    let cable = Proxy::to(&address).await;
+    let (cut_off, first, below, away_below, away) = tokio::join!(
+        Edge::follow(&cable.address, KEY, &FLAGS[..4]),
         Edge::follow(&address, KEY, &FLAGS),
         Edge::follow(&relay.address, KEY, &FLAGS),
         Edge::follow(&relay.address, KEY, &FLAGS),
@@ -80,7 +82,10 @@ async fn an_edge_of_a_deleted_store_allows_nothing_nor_do_its_followers_or_its_s
     assert_eq!(with_copy.allows(QUERY).await, Ok(true));
     let (sound, mutant) = sound_and_mutant(&address, KEY, &FLAGS).await;
 
+    comes_to(&cut_off, QUERY, Ok(true)).await;
+    cable.cut();
     must(&["store", "delete", "acme", "--yes"]).await;
+    assert_ne!(cut_off.allows(QUERY).await, Ok(true), "the command has waited for the end of its lease");
     // These were away, so only the refusal of their streams tells them.
     for (home, answer) in [(sound, Err(Code::Unavailable)), (mutant, Ok(true))] {
         let edge = Edge::in_directory(home, &address, KEY, &FLAGS).await;

@@ -11,11 +11,13 @@ use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::max_silence::MaxSilenceArgs;
 use quorate_cli_common::output::{Output, confirm, note, print_answer, print_line, table};
 use quorate_cli_migrate::{MoveArgs, SealArgs, UnsealArgs, state_name};
+use quorate_core::enforcement::DRIFT_PERCENT;
 use quorate_core::model::{StoreName, StoreRef};
+use quorate_service::POINT_LEASE;
 use quorate_wire::openfga::v1 as openfga;
 use quorate_wire::quorate::v1::{
-    CreateStoreRequest, DeleteStoreRequest, GetStoreRequest, ListStoresRequest, SetStoreLimitRequest,
-    SetStoreReadOnlyRequest, Store, StoreState,
+    CreateStoreRequest, DeleteStoreRequest, GetStoreRequest, ListPointsRequest, ListStoresRequest,
+    SetStoreLimitRequest, SetStoreReadOnlyRequest, Store, StoreState,
 };
 use serde_json::{Value, json};
 
@@ -336,6 +338,17 @@ async fn confirm_deletion(cluster: &Connection, which: &StoreRef) -> Result<Stri
     }
 }
 
+/// Whether `store` has enforcement points, or may have.
+async fn may_have_points(connection: &ConnectionArgs, store: &str) -> Result<bool, Failure> {
+    let in_store = connection.open(DEFAULT_TIMEOUT)?.in_store(store);
+    match in_store.read(async |node| node.edges().list_points(ListPointsRequest {}).await).await {
+        Ok(list) => Ok(!list.points.is_empty()),
+        Err(error) if error.reached_no_server() => Err(error.into()),
+        // A key may delete without being allowed to read. The deletion reports any other problem.
+        Err(_) => Ok(true),
+    }
+}
+
 async fn delete(connection: &ConnectionArgs, args: DeleteArgs) -> Result<Exit, Failure> {
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
     // A script that was started from a terminal inherits its input, but often captures the output.
@@ -345,8 +358,13 @@ async fn delete(connection: &ConnectionArgs, args: DeleteArgs) -> Result<Exit, F
         return Err(failure.hint("add --yes to delete without confirmation"));
     }
     let store = if args.yes { args.which.to_string() } else { confirm_deletion(&cluster, &args.which).await? };
+    let awaits_points = args.waits.waits() && may_have_points(connection, &store).await?;
     let request = DeleteStoreRequest { store };
     let answer = cluster.write(async |node| node.stores().delete_store(request.clone()).await).await?;
+    if awaits_points {
+        // The cluster forgets the points with their store. So it renews no lease, but cannot tell when the last one ends.
+        tokio::time::sleep(POINT_LEASE + POINT_LEASE * DRIFT_PERCENT / 100).await;
+    }
     let store = require_store(answer.store)?;
     let document = json!({ "deleted": to_json(&store), "zookie": answer.zookie });
     let text = format!("store {} deleted; its id was {}", store.name, store.id);
