@@ -10,14 +10,15 @@ use std::time::Duration;
 use axum::body::{Body, BodyDataStream};
 use futures::StreamExt as _;
 use futures::stream::{self, Stream};
-use prost_reflect::{DynamicMessage, MessageDescriptor};
+use prost_reflect::MessageDescriptor;
 use quorate_core::model::limits;
 use quorate_wire::request_messages::too_long;
 use serde_json::value::RawValue;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
-use super::{json, json_limits};
+use super::json::{self, ParsedMessage};
+use super::json_limits;
 use crate::quotas::{MemoryBudget, MemoryShare};
 
 /// Time limit for the next piece of a body.
@@ -28,7 +29,7 @@ const SHORT_BYTES: usize = 16 << 10;
 /// A message of a request, and the memory that it takes.
 #[derive(Debug)]
 pub(super) struct RequestMessage {
-    pub(super) message: DynamicMessage,
+    pub(super) message: ParsedMessage,
     _share: MemoryShare,
 }
 
@@ -46,7 +47,7 @@ pub(super) async fn one_as(
     message: MessageDescriptor,
     body: Body,
     memory: &MemoryBudget,
-    parse: impl FnOnce(MessageDescriptor, &[u8], &mut MemoryShare) -> Result<DynamicMessage, Status> + Send + 'static,
+    parse: impl FnOnce(MessageDescriptor, &[u8], &mut MemoryShare) -> Result<ParsedMessage, Status> + Send + 'static,
 ) -> Result<RequestMessage, Status> {
     let (received, mut share) = whole(body, memory).await?;
     run_blocking_if_long(received.len(), move || {
@@ -220,7 +221,7 @@ mod tests {
     async fn names(text: &str, piece: usize) -> Vec<Result<String, Code>> {
         let message = quorate_convert::descriptors().get_message_by_name("authzed.api.v1.ZedToken").expect("it exists");
         let name = |query: RequestMessage| {
-            query.message.get_field_by_name("token").and_then(|f| f.as_str().map(str::to_owned)).expect("a text")
+            query.message.fields.get_field_by_name("token").and_then(|f| f.as_str().map(str::to_owned)).expect("a text")
         };
         let messages: Vec<_> = many(message, body(text, piece), &MemoryBudget::default()).collect().await;
         messages.into_iter().map(|message| message.map(name).map_err(|status| status.code())).collect()

@@ -10,7 +10,7 @@ use http::header::{ACCEPT, CONNECTION, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICA
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Version};
 use parking_lot::Mutex;
-use prost_reflect::{DynamicMessage, MessageDescriptor};
+use prost_reflect::MessageDescriptor;
 pub(super) use quorate_convert::to_metadata as metadata;
 use quorate_runtime::security::ConnectionHandle;
 use quorate_runtime::sharing::UnreadAnswer;
@@ -23,7 +23,8 @@ use tonic_types::{ErrorDetails, StatusExt as _};
 use tower::util::MapResponse;
 
 use super::body::RequestMessage;
-use super::codec::DynamicCodec;
+use super::codec::{AnswerMessage, DynamicCodec};
+use super::json::ParsedMessage;
 use super::lines::LineFormat;
 use super::routes::JsonCall;
 use super::{body, json};
@@ -101,7 +102,7 @@ impl JsonGateway {
         method: &JsonCall,
         parts: &Parts,
         body: Body,
-        parse: impl FnOnce(MessageDescriptor, &[u8], &mut MemoryShare) -> Result<DynamicMessage, Status> + Send + 'static,
+        parse: impl FnOnce(MessageDescriptor, &[u8], &mut MemoryShare) -> Result<ParsedMessage, Status> + Send + 'static,
     ) -> Result<ResponseMessages, Status> {
         let admitted = self.admit(method, parts).await?;
         let memory = self.memory.of(admitted.permit.client());
@@ -189,7 +190,7 @@ async fn single(answer: Result<ResponseMessages, Status>) -> Response<Body> {
     let text = async {
         let mut answer = answer?;
         let message = answer.only_message().await?;
-        Ok::<_, Status>((answer.headers, json::write(&message)?))
+        Ok::<_, Status>((answer.headers, message.into_json(json::write)?))
     };
     match text.await {
         Ok((headers, text)) => respond(StatusCode::OK, headers, Body::from(text)),
@@ -242,14 +243,14 @@ pub(super) fn last(mut response: Response<Body>) -> Response<Body> {
 /// The answer of a service, as a stream.
 pub(super) struct ResponseMessages {
     pub(super) headers: HeaderMap,
-    pub(super) messages: BoxStream<'static, Result<DynamicMessage, Status>>,
+    pub(super) messages: BoxStream<'static, Result<AnswerMessage, Status>>,
     /// What the client has not read, and the connection to close if that is evicted.
     pub(super) unread: Option<(UnreadAnswer, ConnectionHandle)>,
 }
 
 impl ResponseMessages {
     /// The message of a call that does not stream.
-    pub(super) async fn only_message(&mut self) -> Result<DynamicMessage, Status> {
+    pub(super) async fn only_message(&mut self) -> Result<AnswerMessage, Status> {
         let message = self.messages.try_next().await?;
         let message = message.ok_or_else(|| Status::internal("a call ended without an answer"))?;
         // The metrics count a call as cancelled unless its trailers are read.

@@ -1,8 +1,5 @@
 //! Fuzzing of the parser for request bodies.
 
-use prost::Message as _;
-use prost_reflect::DynamicMessage;
-
 use super::{json, routes};
 use crate::quotas::MemoryBudget;
 
@@ -14,10 +11,8 @@ fn a_body_is_a_message_or_refused() {
         let Some((choice, text)) = bytes.split_first() else { return };
         let input = inputs[usize::from(*choice) % inputs.len()].clone();
         let Ok(message) = json::parse(input.clone(), text, &mut MemoryBudget::default().share()) else { return };
-        let received = DynamicMessage::decode(input.clone(), message.encode_to_vec().as_slice());
-        let received = received.expect("what is deeper than the other side takes is refused before");
-        let text = json::write(&received).expect("a message that came as JSON");
+        let text = json::write(&message.received()).expect("a message that came as JSON");
         let again = json::parse(input, &text, &mut MemoryBudget::default().share()).expect("it is our own");
-        assert_eq!(json::write(&again).expect("it was written before"), text);
+        assert_eq!(json::write(&again.received()).expect("it was written before"), text);
     });
 }

@@ -4,6 +4,7 @@
 //! Unknown fields are refused: a misspelled filter must not become a wider filter. `spare_fields.rs` has the exceptions. A
 //! field that occurs twice is refused, too.
 //! Answers include empty values, as SpiceDB's do, but omit absent messages, for which SpiceDB writes `null`.
+//! `typed/` has a fast path for the messages with many items.
 
 use prost_reflect::{DeserializeOptions, DynamicMessage, MessageDescriptor, ReflectMessage as _};
 use quorate_convert::{descriptors, message_json};
@@ -12,18 +13,39 @@ use tonic::{Code, Status};
 
 use super::json_limits::{not_json, scan_limits};
 use super::spare_fields::without_spare_fields;
+use super::typed;
 use crate::quotas::MemoryShare;
+
+/// A request, which consists of both parts. No field is in both.
+#[derive(Debug)]
+pub(super) struct ParsedMessage {
+    pub(super) fields: DynamicMessage,
+    /// The fields that the fast path has parsed, as protobuf.
+    pub(super) encoded: Vec<u8>,
+}
+
+impl From<DynamicMessage> for ParsedMessage {
+    fn from(fields: DynamicMessage) -> Self {
+        Self { fields, encoded: Vec::new() }
+    }
+}
+
+#[cfg(test)]
+impl ParsedMessage {
+    /// The message after it was encoded and decoded.
+    pub(super) fn received(&self) -> DynamicMessage {
+        let bytes = [prost::Message::encode_to_vec(&self.fields), self.encoded.clone()].concat();
+        DynamicMessage::decode(self.fields.descriptor(), bytes.as_slice())
+            .expect("what is deeper than the other side takes is refused before")
+    }
+}
 
 pub(super) fn status_descriptor() -> MessageDescriptor {
     descriptors().get_message_by_name("google.rpc.Status").expect("responses of the protocol hold it")
 }
 
 /// Parses the message in `text`, after taking its memory from `share`. An empty text is an empty message.
-pub(super) fn parse(
-    message: MessageDescriptor,
-    text: &[u8],
-    share: &mut MemoryShare,
-) -> Result<DynamicMessage, Status> {
+pub(super) fn parse(message: MessageDescriptor, text: &[u8], share: &mut MemoryShare) -> Result<ParsedMessage, Status> {
     parse_as(message, text, share, &DeserializeOptions::new())
 }
 
@@ -32,7 +54,7 @@ pub(super) fn parse_known(
     message: MessageDescriptor,
     text: &[u8],
     share: &mut MemoryShare,
-) -> Result<DynamicMessage, Status> {
+) -> Result<ParsedMessage, Status> {
     parse_as(message, text, share, &DeserializeOptions::new().deny_unknown_fields(false))
 }
 
@@ -41,12 +63,15 @@ fn parse_as(
     text: &[u8],
     share: &mut MemoryShare,
     options: &DeserializeOptions,
-) -> Result<DynamicMessage, Status> {
+) -> Result<ParsedMessage, Status> {
     let text = readable(text)?;
     if text.trim_ascii().is_empty() {
-        return Ok(DynamicMessage::new(message));
+        return Ok(DynamicMessage::new(message).into());
     }
     scan_limits(&message, text, share)?;
+    if let Some(encoded) = typed::parse(message.full_name(), text) {
+        return Ok(ParsedMessage { fields: DynamicMessage::new(message), encoded });
+    }
     let mut json = serde_json::Deserializer::from_slice(text);
     let parsed = DynamicMessage::deserialize_with_options(message.clone(), &mut json, options)
         .and_then(|parsed| json.end().map(|()| parsed));
@@ -54,7 +79,7 @@ fn parse_as(
         Some(json) => DynamicMessage::deserialize_with_options(message, json, options),
         None => Err(error),
     });
-    parsed.map_err(|error| not_json(&error))
+    parsed.map(ParsedMessage::from).map_err(|error| not_json(&error))
 }
 
 /// A byte-order mark, with which some editors and shells begin a text.
@@ -110,7 +135,6 @@ pub(super) fn http_code(code: Code) -> http::StatusCode {
 
 #[cfg(test)]
 mod tests {
-    use prost::Message as _;
     use quorate_core::model::{Error, ErrorCode};
 
     use super::*;
@@ -119,10 +143,8 @@ mod tests {
 
     fn round_trip(message: &str, text: &str) -> Result<String, Status> {
         let message = descriptors().get_message_by_name(&format!("authzed.api.v1.{message}")).expect("it exists");
-        let parsed = parse(message.clone(), text.as_bytes(), &mut MemoryBudget::default().share())?;
-        // Encodes and decodes the message, as a request would be.
-        let received = DynamicMessage::decode(message, parsed.encode_to_vec().as_slice()).expect("its own bytes");
-        Ok(String::from_utf8(write(&received)?).expect("JSON is text"))
+        let parsed = parse(message, text.as_bytes(), &mut MemoryBudget::default().share())?;
+        Ok(String::from_utf8(write(&parsed.received())?).expect("JSON is text"))
     }
 
     #[test]

@@ -4,12 +4,14 @@
 //! Repeated names are refused, because a proxy may check the first value and a server use the last. The parser checks
 //! whether values fit their fields. The scan is cheap, however large the message would be.
 
+use std::borrow::Cow;
 use std::collections::HashSet;
 use std::fmt;
 
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use quorate_core::text_encoding::ellipsize;
 use quorate_gate::authzen::RESERVED_NAME;
+use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use tonic::Status;
 
@@ -120,6 +122,11 @@ impl ScanState<'_> {
     }
 }
 
+/// The name of a member, which is copied only if it has escapes.
+#[derive(Deserialize)]
+#[serde(transparent)]
+struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
+
 struct ValueScan<'f, 's> {
     shape: Shape,
     /// The number of messages around this value, including its own.
@@ -148,12 +155,13 @@ impl<'de> Visitor<'de> for ValueScan<'_, '_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<(), A::Error> {
         let Self { shape, depth, found } = self;
-        let mut numbers = HashSet::new();
+        // A message has few fields, but an object may have many names.
+        let mut numbers = Vec::new();
         let mut names = HashSet::new();
         if shape.is_message() {
             found.reserve(MESSAGE_BYTES)?;
         }
-        while let Some(name) = members.next_key::<String>()? {
+        while let Some(Name(name)) = members.next_key::<Name<'de>>()? {
             if name == RESERVED_NAME {
                 return Err(found.refuse(Status::invalid_argument(format!("the name {name} is reserved"))));
             }
@@ -161,7 +169,11 @@ impl<'de> Visitor<'de> for ValueScan<'_, '_> {
             found.reserve(NAME_BYTES + name.len() + if matches!(inner, Shape::Value) { MESSAGE_BYTES } else { 0 })?;
             let is_new = match number {
                 // Each field has two spellings.
-                Some(number) => numbers.insert(number),
+                Some(number) if numbers.contains(&number) => false,
+                Some(number) => {
+                    numbers.push(number);
+                    true
+                }
                 None => names.insert(name.clone()),
             };
             if !is_new {

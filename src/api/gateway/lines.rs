@@ -5,18 +5,20 @@
 //! So their lists are collected first, and then sent with a status and a length.
 
 use std::io;
+use std::pin::Pin;
+use std::task::{Poll, ready};
 
 use axum::body::{Body, Bytes};
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, Version};
-use prost_reflect::DynamicMessage;
 use quorate_core::model::{Error, ErrorCode, limits};
 use quorate_runtime::security::ConnectionHandle;
 use quorate_runtime::sharing::{UnreadAnswer, UnreadBytes, count_refusal};
 use tonic::Status;
 
+use super::codec::{AnswerMessage, WriteJson};
 use super::dispatch::{ResponseMessages, respond};
 use crate::to_status;
 
@@ -24,6 +26,9 @@ use crate::to_status;
 const WHOLE_LIST_BYTES: usize = limits::MESSAGE_BYTES;
 /// A collected list is charged and sent in pieces of about this size. The first needs no free memory.
 const PIECE_BYTES: usize = 64 << 10;
+/// Lines that are ready together share a chunk, until it has this size. hyper makes a system call for every 16 chunks, and
+/// keeps as many for a client that does not read.
+const CHUNK_BYTES: usize = 4 << 10;
 const USE_HTTP_1_1: &str = "use HTTP/1.1, in nginx with `proxy_http_version 1.1`";
 
 type Lines = BoxStream<'static, Result<Vec<u8>, Status>>;
@@ -33,7 +38,7 @@ type Unread = Option<(UnreadAnswer, ConnectionHandle)>;
 /// How a protocol writes its lines.
 #[derive(Clone, Copy)]
 pub(super) struct LineFormat {
-    pub(super) message: fn(&DynamicMessage) -> Result<Vec<u8>, Status>,
+    pub(super) message: WriteJson,
     /// The line of an error that follows results.
     pub(super) error_line: fn(&Status) -> Vec<u8>,
     /// Whether clients of the protocol skip that line.
@@ -50,7 +55,8 @@ impl LineFormat {
             let Some(first) = rest.try_next().await? else {
                 return Ok(respond(StatusCode::OK, headers, Body::empty()));
             };
-            return Ok(send(headers, unread, self.until_error(stream::iter([Ok(first)]).chain(rest).boxed())));
+            let chunks = in_chunks(stream::iter([Ok(first)]).chain(rest).boxed());
+            return Ok(send(headers, unread, self.until_error(chunks)));
         }
         let account = unread.as_ref().map(|(unread, _)| unread);
         let collected = Collected::of(&mut rest, account).await?;
@@ -67,7 +73,7 @@ impl LineFormat {
             return Err(to_status(Error::new(ErrorCode::InvalidArgument, message)));
         }
         let pieces = collected.into_pieces(account);
-        Ok(send(headers, unread, pieces.chain(self.until_error(rest)).boxed()))
+        Ok(send(headers, unread, pieces.chain(self.until_error(in_chunks(rest))).boxed()))
     }
 
     /// The answer to a watch. It may idle, so it gets its status at once.
@@ -79,24 +85,46 @@ impl LineFormat {
         Ok(send(answer.headers, answer.unread, self.until_error(self.lines(answer.messages))))
     }
 
-    fn lines(self, messages: BoxStream<'static, Result<DynamicMessage, Status>>) -> Lines {
+    fn lines(self, messages: BoxStream<'static, Result<AnswerMessage, Status>>) -> Lines {
         let line = |text: Vec<u8>| [&br#"{"result":"#[..], &text, b"}\n"].concat();
-        messages.map(move |message| (self.message)(&message?).map(line)).boxed()
+        messages.map(move |message| message?.into_json(self.message).map(line)).boxed()
     }
 
     /// The lines up to that of the first error. If clients skip that line, the connection then ends without the last chunk.
     fn until_error(self, lines: Lines) -> BoxStream<'static, io::Result<Bytes>> {
-        let lines = lines.scan(false, move |has_failed, line| {
-            let is_due = !std::mem::replace(has_failed, line.is_err());
-            std::future::ready(is_due.then_some(line))
+        // Ends without waiting for the line after an error: a watch may have none for long.
+        let lines = stream::unfold(Some(lines), |lines: Option<Lines>| async move {
+            let mut lines = lines?;
+            let line = lines.next().await?;
+            let rest = line.is_ok().then_some(lines);
+            Some((line, rest))
         });
-        let pieces = lines.flat_map(move |line| {
+        let pieces = lines.fuse().flat_map(move |line| {
             let must_abort = line.is_err() && self.is_error_skipped;
             let line = line.unwrap_or_else(|status| (self.error_line)(&status));
             stream::iter([Ok(Bytes::from(line))]).chain(abort().take(usize::from(must_abort)))
         });
         pieces.boxed()
     }
+}
+
+/// Joins the lines that are ready. No line waits for a later one.
+fn in_chunks(lines: Lines) -> Lines {
+    let mut lines = lines.peekable();
+    let chunks = stream::poll_fn(move |context| {
+        let mut chunk = match ready!(lines.poll_next_unpin(context)) {
+            Some(Ok(line)) => line,
+            end => return Poll::Ready(end),
+        };
+        while chunk.len() < CHUNK_BYTES {
+            let Poll::Ready(Some(Ok(line))) = Pin::new(&mut lines).poll_peek(context) else { break };
+            chunk.extend_from_slice(line);
+            _ = lines.poll_next_unpin(context);
+        }
+        chunk.shrink_to_fit();
+        Poll::Ready(Some(Ok(chunk)))
+    });
+    chunks.boxed()
 }
 
 /// Ends the connection. It yields first, so that the server sends what it has buffered.
@@ -185,8 +213,8 @@ mod tests {
     }
 
     fn answer(count: usize, fails: bool) -> ResponseMessages {
-        let descriptor = quorate_convert::descriptors().get_message_by_name("openfga.v1.StreamedListObjectsResponse");
-        let message = DynamicMessage::new(descriptor.expect("it exists"));
+        let descriptor = quorate_convert::descriptors().get_message_by_name("google.protobuf.Struct");
+        let message = AnswerMessage { descriptor: descriptor.expect("it exists"), encoded: Bytes::new() };
         let end = fails.then(|| Err(Status::unavailable("no quorum")));
         let messages = stream::iter(vec![message; count].into_iter().map(Ok).chain(end)).boxed();
         ResponseMessages { headers: HeaderMap::new(), messages, unread: None }
@@ -226,6 +254,22 @@ mod tests {
             let found = received(format(is_error_skipped).list(answer(count, fails), version).await).await;
             assert_eq!(found, expected, "{version:?}, skipped: {is_error_skipped}, {count} lines, fails: {fails}");
         }
+    }
+
+    #[test]
+    fn ready_lines_share_a_chunk_and_wait_for_no_others() {
+        let line = || Ok(vec![b'1'; CHUNK_BYTES / 2]);
+        let lines = [line(), line(), line(), Err(Status::unavailable("no quorum")), line()];
+        let mut chunks = in_chunks(stream::iter(lines).chain(stream::pending()).boxed());
+        let ready = std::iter::from_fn(|| chunks.next().now_or_never().flatten());
+        let lengths: Vec<Option<usize>> = ready.map(|chunk| chunk.ok().as_ref().map(Vec::len)).collect();
+        assert_eq!(lengths, [Some(CHUNK_BYTES), Some(CHUNK_BYTES / 2), None, Some(CHUNK_BYTES / 2)]);
+    }
+
+    #[test]
+    fn a_watch_ends_at_once_after_an_error() {
+        let lines = stream::iter([Err(Status::internal("no JSON"))]).chain(stream::pending()).boxed();
+        assert_eq!(format(false).until_error(lines).count().now_or_never(), Some(1));
     }
 
     #[tokio::test]

@@ -21,6 +21,7 @@ mod routes;
 mod spare_fields;
 #[cfg(test)]
 mod tests;
+mod typed;
 
 pub(super) use cors::allow;
 pub(super) use dispatch::refuse;

@@ -75,7 +75,7 @@ fn refused(status: &Status, is_stream: bool) -> Response<Body> {
 
 /// The one answer of a call.
 pub(super) async fn single(mut answer: ResponseMessages, success: StatusCode) -> Response<Body> {
-    match answer.only_message().await.and_then(|message| write(&message)) {
+    match answer.only_message().await.and_then(|message| message.into_json(write)) {
         Ok(_) if success == StatusCode::NO_CONTENT => empty(answer.headers),
         Ok(text) => respond(success, answer.headers, Body::from(text)),
         Err(status) => refuse(&status),

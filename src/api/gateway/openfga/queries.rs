@@ -3,12 +3,12 @@
 
 use http::Method;
 use percent_encoding::percent_decode_str;
-use prost_reflect::{DynamicMessage, MessageDescriptor, Value};
+use prost_reflect::{MessageDescriptor, Value};
 use quorate_core::text_encoding::excerpt;
 use serde_json::{Map, Value as Json};
 use tonic::{Code, Status};
 
-use crate::gateway::json;
+use crate::gateway::json::{self, ParsedMessage};
 use crate::gateway::spare_fields::OPENFGA_WRITE;
 use crate::quotas::MemoryShare;
 
@@ -17,7 +17,7 @@ pub(super) fn parser(
     names: Vec<(String, String)>,
     query: String,
     verb: &Method,
-) -> impl FnOnce(MessageDescriptor, &[u8], &mut MemoryShare) -> Result<DynamicMessage, Status> + Send + 'static {
+) -> impl FnOnce(MessageDescriptor, &[u8], &mut MemoryShare) -> Result<ParsedMessage, Status> + Send + 'static {
     let has_body = *verb == Method::POST || *verb == Method::PUT || *verb == Method::PATCH;
     move |descriptor, body, share| {
         // A misspelled field of a write would drop a condition, or the deletions.
@@ -29,7 +29,7 @@ pub(super) fn parser(
             in_query(&descriptor, &parameters(&query)?, share)?
         };
         for (name, value) in names {
-            message.set_field_by_name(&name, Value::String(value));
+            message.fields.set_field_by_name(&name, Value::String(value));
         }
         Ok(message)
     }
@@ -39,7 +39,7 @@ fn in_query(
     descriptor: &MessageDescriptor,
     parameters: &Map<String, Json>,
     share: &mut MemoryShare,
-) -> Result<DynamicMessage, Status> {
+) -> Result<ParsedMessage, Status> {
     let mut parse = |parameters: Map<String, Json>| {
         json::parse_known(descriptor.clone(), Json::Object(parameters).to_string().as_bytes(), share)
     };
@@ -90,7 +90,7 @@ mod tests {
         let names = vec![("store_id".to_owned(), "S".to_owned())];
         let parse = parser(names, query.to_owned(), verb);
         let message = parse(descriptor, body.as_bytes(), &mut MemoryBudget::default().share())?;
-        Ok(serde_json::to_value(&message).expect("JSON").to_string())
+        Ok(serde_json::to_value(message.received()).expect("JSON").to_string())
     }
 
     #[test]
@@ -131,5 +131,11 @@ mod tests {
         let expected = r#"{"store_id":"S","tuple_key":{"user":"user:anne"}}"#;
         assert_eq!(message("CheckRequest", &Method::POST, "", body).expect("valid"), expected);
         assert_eq!(message("CheckRequest", &Method::POST, "", "").expect("valid"), r#"{"store_id":"S"}"#);
+        for name in ["BatchCheckRequest", "WriteRequest"] {
+            for body in [r#"{"authorization_model_id":"M"}"#, r#"{"authorization_model_id":"M","store_id":"other"}"#] {
+                let expected = r#"{"authorization_model_id":"M","store_id":"S"}"#;
+                assert_eq!(message(name, &Method::POST, "", body).expect("valid"), expected);
+            }
+        }
     }
 }
