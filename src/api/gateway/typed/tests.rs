@@ -74,7 +74,8 @@ fn random_value(random: &mut StdRng, kind: &Kind, depth: usize) -> Value {
     }
 }
 
-fn assert_same_answer(name: &str, encoded: &[u8]) -> bool {
+/// Whether the typed code writes the answer; `None` if the conversion by descriptors fails.
+fn is_written_alike(name: &str, encoded: &[u8]) -> Option<bool> {
     let expected = DynamicMessage::decode(descriptor(name), encoded).ok().and_then(|message| {
         if name.starts_with("openfga.") {
             serde_json::to_vec(&OpenfgaJson(&message)).ok()
@@ -83,9 +84,9 @@ fn assert_same_answer(name: &str, encoded: &[u8]) -> bool {
         }
     });
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("JSON is text");
-    let found = write(name, encoded).map(text);
-    assert_eq!(found, expected.map(text), "{name}: {encoded:?}");
-    found.is_some()
+    let (found, expected) = (write(name, encoded).map(text), expected.map(text));
+    assert!(found.is_none() || found == expected, "{name}: {found:?}, not {expected:?}");
+    expected.map(|_| found.is_some())
 }
 
 #[test]
@@ -95,14 +96,17 @@ fn answers_have_the_same_bytes_and_the_same_failures() {
     for (name, _) in ANSWERS {
         for _ in 0..CASES {
             let encoded = random_message(&mut random, &descriptor(name), 7).encode_to_vec();
-            failed += usize::from(!assert_same_answer(name, &encoded));
+            let outcome = is_written_alike(name, &encoded);
+            assert_ne!(outcome, Some(false), "{name}: {encoded:?}");
+            failed += usize::from(outcome.is_none());
         }
     }
     assert!((1..CASES).contains(&failed), "{failed}");
 }
 
+/// The generated types reach their limit one level earlier, and leave that level to the descriptors.
 #[test]
-fn answers_are_too_deep_at_the_same_depth() {
+fn no_answer_is_written_that_is_too_deep_for_the_descriptors() {
     for (open, close) in [("{\"a\":", "}"), ("[", "]")] {
         let is_written = |levels: &usize| {
             let text = format!(r#"{{"a":{}1{}}}"#, open.repeat(*levels), close.repeat(*levels));
@@ -110,7 +114,7 @@ fn answers_are_too_deep_at_the_same_depth() {
             let optional_caveat = Some(ContextualizedCaveat { context, ..Default::default() });
             let relationship = Some(Relationship { optional_caveat, ..Default::default() });
             let encoded = ReadRelationshipsResponse { relationship, ..Default::default() }.encode_to_vec();
-            assert_same_answer("authzed.api.v1.ReadRelationshipsResponse", &encoded)
+            is_written_alike("authzed.api.v1.ReadRelationshipsResponse", &encoded).is_some()
         };
         let written = (25..55).filter(is_written).count();
         assert!((1..30).contains(&written), "{written}");
