@@ -24,15 +24,15 @@ build: packages
 
 ## test: formatting, lints, unit tests, and the API, the command line and official clients against live clusters
 test: packages-test
-	@.ci/parts test-format test-python test-build test-clockless beside test-units test-features test-api \
+	@.ci/parts test-format test-build test-python+test-clockless beside test-units test-features test-api \
 		test-conformance test-clients
 
 ## test-slow: clusters under faults, the simulation, the model test, edges, connectors, filters, client packages, deploy/, chaos
 test-slow: packages-test-slow packages-chaos
-	@.ci/parts test-build-all test-sim+test-expensive beside test-clusters test-console then \
-		docs+test-deny beside test-migrate test-deploy test-sdk then \
-		test-model+test-jobs beside test-regions test-copies then test-bystanders-sample test-churn-short test-connectors test-move test-filters \
-		test-stored-data chaos
+	@.ci/parts test-build-all test-sim+test-expensive beside test-clusters then \
+		docs+test-deny+test-model+test-jobs+test-filters beside test-console test-migrate test-deploy test-sdk then \
+		test-stored-data beside test-regions test-copies test-bystanders-sample test-churn-short test-connectors test-move then \
+		chaos
 
 # A filter that matches no test must fail.
 unit integration: export TEST_FILTER = $(TEST)
