@@ -116,6 +116,7 @@ impl Keyring {
         let is_admitted = move || match keyring.admit(key.as_deref(), scope).map(&has_rights) {
             Ok(true) => Admitted::Yes,
             Err(Denied::Undecided(_)) => Admitted::Unknown,
+            Err(Denied::Expired { .. }) => Admitted::Expired,
             Ok(false) | Err(_) => Admitted::No,
         };
         StreamEnd { at_s, is_admitted: Arc::new(is_admitted) }

@@ -12,6 +12,7 @@ use tonic::Status;
 use tonic::body::Body;
 
 const EXPIRED: &str = "the token has expired; continue with a new one, after what has arrived";
+const KEY_EXPIRED: &str = "the key of this call has expired; continue with a new one, after what has arrived";
 const REMOVED: &str =
     "the key or grant of this call was removed or changed; continue with a valid one, after what has arrived";
 const UNKNOWN: &str =
@@ -27,6 +28,8 @@ pub type AdmissionCheck = Arc<dyn Fn() -> Admitted + Send + Sync>;
 pub enum Admitted {
     Yes,
     No,
+    /// The key is unchanged, but its time of expiry has come.
+    Expired,
     /// The server may have missed the removal of the key. The stream ends too, but its client should ask another server.
     Unknown,
 }
@@ -87,6 +90,7 @@ impl<T> ExpiringBody<T> {
             _ if SystemTime::now() >= self.end => Some(Status::unauthenticated(EXPIRED)),
             Admitted::Yes => None,
             Admitted::No => Some(Status::unauthenticated(REMOVED)),
+            Admitted::Expired => Some(Status::unauthenticated(KEY_EXPIRED)),
             Admitted::Unknown => Some(Status::unavailable(UNKNOWN)),
         }
     }

@@ -296,8 +296,11 @@ async fn relationships_follow_a_database_through_crashes() {
     let checked = bench.run(&["check"]).await;
     assert_eq!(checked.code, Some(0), "{checked:?}");
     assert!(checked.out.contains("folder:2#parent@folder:1"), "{checked:?}");
+    // One pass is certainly granted and revoked: a connector that lags behind stores only the net changes of the others.
+    bench.postgres.sql("INSERT INTO passes (person) VALUES ('first')");
     let mut connector = bench.connector();
     bench.compare("after the first snapshot").await;
+    bench.postgres.sql("DELETE FROM passes");
     let since = Instant::now();
     let lasts = Duration::from_secs(seconds.unwrap_or(3));
     let mut round = 0;

@@ -177,7 +177,10 @@ async fn a_key_can_be_limited_to_relations_to_backups_and_in_time() {
     eventually("the metric", SETTLE_LIMIT, async || Some(next().await).filter(|at| *at > 3e10).ok_or(())).await;
     let brief = create(&cluster, "brief --scope read --expires 5s").await;
     let client = Client::with_key(&cluster.nodes[0].client_address, Some(&brief));
-    let ended = eventually("the key expires", SETTLE_LIMIT, async || client.status().await.err().ok_or(())).await;
-    assert!(ended.code() == Code::Unauthenticated && ended.message().contains("expired at"), "{ended:?}");
+    let watch = async { client.watches.clone().watch(WatchRequest::default()).await?.into_inner().message().await };
+    let ended = within("the key expires", SETTLE_LIMIT, watch).await.expect_err("nothing is written");
+    assert!(ended.code() == Code::Unauthenticated && ended.message().contains("expired"), "{ended:?}");
+    let refusal = client.status().await.expect_err("the key has expired");
+    assert!(refusal.code() == Code::Unauthenticated && refusal.message().contains("expired at"), "{refusal:?}");
     assert!(ran(&cluster, KEY, "key list --cluster").await.err.contains("brief expired at"));
 }
