@@ -54,6 +54,7 @@ mod enforcement;
 mod proposal;
 mod propose;
 
+mod read_groups;
 mod read_index;
 mod read_leases;
 

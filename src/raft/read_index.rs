@@ -1,9 +1,10 @@
 //! ReadIndex (Raft dissertation, section 6.4): the index that a linearizable read must wait for.
 //!
-//! Reads share calls (`shared_calls`), but a read is never answered by a call that was sent before the read arrived: that
-//! call may have been confirmed before a write that the reader already knows of. No lease is used: leadership is confirmed
+//! Reads share calls (`read_groups`, `shared_calls`), but a read is never answered by a call that was sent before the read arrived:
+//! that call may have been confirmed before a write that the reader already knows of. No lease is used: leadership is confirmed
 //! with a quorum for every call (`leader_confirmation`). A voter sends its vote along, which counts in that quorum.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -12,13 +13,13 @@ use quorate_core::model::{Error, ErrorCode, Revision};
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::telemetry::part_of_trace;
 use quorate_state_machine::codec;
-use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::watch;
 use tracing::{Instrument as _, Span};
 
 use crate::leader::LeaderWatch;
 use crate::leader_confirmation::LeaderConfirmation;
 use crate::network::{CallError, CommitDemand, MessageKind, Peers, Rejection, Rpc};
+use crate::read_groups::{ReadGroups, Unanswered};
 use crate::shared_calls::{Answer, SharedCalls};
 use crate::{AppliedMark, tasks};
 
@@ -35,7 +36,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// Asks for read indexes on behalf of the reads of one node.
 #[derive(Clone)]
 pub struct ReadIndex {
-    calls: SharedCalls<Revision>,
+    groups: Arc<ReadGroups<Revision>>,
     commit_demand: Arc<CommitDemand>,
 }
 
@@ -66,7 +67,7 @@ impl ReadIndex {
                 () = serving => {}
             }
         });
-        Self { calls, commit_demand }
+        Self { groups: ReadGroups::new(calls), commit_demand }
     }
 
     /// Returns an index that covers every write acknowledged before this call began.
@@ -99,24 +100,23 @@ impl ReadIndex {
     }
 
     async fn ask(&self, deadline: Instant, span: &Span) -> Result<Revision, Error> {
-        let mut last = String::from("no leader is known");
+        let mut last = Cow::Borrowed("no leader is known");
         loop {
-            let receiver = self.calls.ask(span.clone()).map_err(|error| match error {
-                TrySendError::Full(()) => {
-                    Error::new(ErrorCode::ResourceExhausted, "too many linearizable reads are waiting; try again later")
+            match self.groups.ask(deadline, span.clone()).await {
+                Ok(Ok(revision)) => return Ok(revision),
+                Ok(Err(reason)) => last = reason.into(),
+                Err(Unanswered::Late) => return Err(unconfirmed(&last)),
+                Err(Unanswered::Stopped) => return Err(Error::new(ErrorCode::Unavailable, "this node is stopping")),
+                Err(Unanswered::TooMany) => {
+                    const MESSAGE: &str = "too many linearizable reads are waiting; try again later";
+                    return Err(Error::new(ErrorCode::ResourceExhausted, MESSAGE));
                 }
-                TrySendError::Closed(()) => Error::new(ErrorCode::Unavailable, "this node is stopping"),
-            })?;
-            match tokio::time::timeout_at(deadline.into(), receiver).await {
-                Ok(Ok(Ok(revision))) => return Ok(revision),
-                Ok(Ok(Err(reason))) => last = reason,
-                Ok(Err(_)) => return Err(Error::new(ErrorCode::Unavailable, "this node is stopping")),
-                Err(_) => return Err(unconfirmed(&last)),
             }
             if monotonic() + RETRY_PAUSE >= deadline {
                 return Err(unconfirmed(&last));
             }
-            tokio::time::sleep(RETRY_PAUSE).await;
+            // Boxed, so that the future of every read stays small.
+            Box::pin(tokio::time::sleep(RETRY_PAUSE)).await;
         }
     }
 }
