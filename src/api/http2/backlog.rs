@@ -82,7 +82,7 @@ impl<H: Handler> Backlog<H> {
         }
     }
 
-    /// Gives the calls of a turn their tasks, and lets these run before the next turn.
+    /// Begins the calls of a turn, and lets their tasks and connections run before the next turn.
     async fn run(self: Arc<Self>) {
         while let Some(calls) = self.next_turn() {
             METRICS.calls_waiting.dec_by(calls.len() as i64);

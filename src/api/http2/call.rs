@@ -7,6 +7,7 @@
 
 use std::cell::RefCell;
 use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -152,14 +153,26 @@ impl<H: Handler> Call<H> {
         }
     }
 
-    /// Answers a call that has waited, on a task of its own, unless its client has cancelled it meanwhile.
+    /// Answers a call that has waited, unless its client has cancelled it meanwhile. A short call begins on the caller's task, and
+    /// gets its own only if it has to wait.
     pub(super) fn resume(mut self, request: Request<Body>, whole: Bytes) {
         if self.respond.poll_reset(&mut Context::from_waker(Waker::noop())).is_ready() {
             return count_call(&request, Code::Cancelled);
         }
         match self.shared.handler.sheds(&request) {
             Some(client) => self.shed(request, whole, &client, Shed::NoRoom),
+            None if self.class == CallClass::Short => self.begin_here(request, whole),
             None => self.spawn_whole(request, whole),
+        }
+    }
+
+    fn begin_here(mut self, request: Request<Body>, whole: Bytes) {
+        self.place = Place::OwnTask;
+        let shared = Arc::clone(&self.shared);
+        let mut answer = self.answer(request, Some(whole)).boxed();
+        // A panic must not end the caller's task. A new task polls its future at once, so no wake-up is lost.
+        if let Ok(None) = catch_unwind(AssertUnwindSafe(|| (&mut answer).now_or_never())) {
+            shared.spawn(answer);
         }
     }
 

@@ -10,6 +10,7 @@ use hyper::body::Bytes;
 use parking_lot::Mutex;
 use quorate_runtime::sharing::{UnreadBytes, UnreadMemory};
 use quorate_service::TURN_CALLS;
+use std::collections::HashSet;
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -392,6 +393,26 @@ async fn a_panic_ends_only_its_own_call() {
         assert_eq!(error.reason(), Some(Reason::CANCEL), "{way}");
         assert_eq!(body(ask(&client, way, None).await.0).await, b"message");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn short_calls_that_have_waited_get_a_task_only_if_they_wait_again() {
+    let (client, _served) = connect(1 << 16).await;
+    let tasks_of = async |path: &str| {
+        let mut answers = Vec::new();
+        for _ in 0..TOGETHER {
+            answers.push(ask(&client, path, None).await.0);
+        }
+        let answers = futures::future::try_join_all(answers).await.expect("all are answered");
+        answers.iter().map(|answer| answer.headers()["task"].clone()).collect::<HashSet<_>>().len()
+    };
+    // If a panic ended its runner, these would leave none.
+    for _ in 0..quorate_runtime::config::usable_cpus() {
+        ask(&client, "/short/wait/store/panic", None).await.0.await.expect_err("it is reset");
+    }
+    assert_eq!(timeout(HOUR, tasks_of("/short/wait/store/1")).await, Ok(1));
+    // The last call finds the others at the barrier, and so stays on the runner's task.
+    assert_eq!(tasks_of("/short/wait/store/together").await, TOGETHER);
 }
 
 #[tokio::test(start_paused = true)]
