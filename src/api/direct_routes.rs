@@ -2,24 +2,25 @@
 //! calls. The general router would wrap the bodies of the request and of the answer twice more, copy the service for
 //! each call, and search for it by the path.
 //!
-//! Their most frequent calls take the *short path*: they run on their connection's task, and a plain check goes to its handler
-//! without tonic's streams and buffers.
+//! Their most frequent calls take the *short path*: they run on their connection's task, and a plain check or write goes to
+//! its handler without tonic's streams and buffers.
 //!
 //! Invariant: nothing is refused here. A body that is not one plain, valid message takes the long path, which words the error.
 
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use futures::FutureExt as _;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::{BodyExt as _, Full};
 use prost::Message;
 use prost::bytes::Bytes;
 use quorate_wire::RequestType;
-use quorate_wire::authzed::v1::CheckPermissionRequest;
 use quorate_wire::authzed::v1::permissions_service_server::{self, PermissionsService as _};
-use quorate_wire::openfga::v1::CheckRequest;
+use quorate_wire::authzed::v1::{CheckPermissionRequest, WriteRelationshipsRequest};
 use quorate_wire::openfga::v1::open_fga_service_server::{self, OpenFgaService as _};
+use quorate_wire::openfga::v1::{CheckRequest, WriteRequest};
 use quorate_wire::request_messages::{UNCOUNTED_BYTES, claim_for};
 use tonic::Status;
 use tonic::body::Body;
@@ -39,8 +40,8 @@ pub(crate) struct DirectRoutes {
     pub(crate) middleware: ServiceMiddleware,
     pub(crate) permissions: PermissionsServer,
     pub(crate) openfga: OpenfgaServer,
-    pub(crate) checks: Arc<Permissions>,
-    pub(crate) openfga_checks: Arc<Openfga>,
+    pub(crate) permissions_handlers: Arc<Permissions>,
+    pub(crate) openfga_handlers: Arc<Openfga>,
 }
 
 impl DirectRoutes {
@@ -82,26 +83,47 @@ impl DirectRoutes {
             request.headers_mut().remove(ACCEPTED);
         }
         if let Some(whole) = whole {
-            let names_gzip = accepts_gzip(request.headers());
-            // The answer with an explanation can be large enough to compress.
-            if method.name == "CheckPermission"
-                && let Some(message) = decode::<CheckPermissionRequest>(&whole).filter(|check| !check.with_tracing)
-            {
-                let (checks, request) = (Arc::clone(&self.checks), tonic::Request::from_http(request.map(|_| message)));
-                return Box::pin(async move { Ok(encode(checks.check_permission(request).await, names_gzip)) });
+            match method.name {
+                // The answer with an explanation can be large enough to compress.
+                "CheckPermission"
+                    if let Some(check) = decode::<CheckPermissionRequest>(&whole).filter(|it| !it.with_tracing) =>
+                {
+                    let handlers = Arc::clone(&self.permissions_handlers);
+                    return unary(request, check, |request| async move { handlers.check_permission(request).await });
+                }
+                "WriteRelationships" if let Some(write) = decode::<WriteRelationshipsRequest>(&whole) => {
+                    let handlers = Arc::clone(&self.permissions_handlers);
+                    return unary(request, write, |request| async move { handlers.write_relationships(request).await });
+                }
+                "Check" if let Some(check) = decode::<CheckRequest>(&whole) => {
+                    let handlers = Arc::clone(&self.openfga_handlers);
+                    return unary(request, check, |request| async move { handlers.check(request).await });
+                }
+                "Write" if let Some(write) = decode::<WriteRequest>(&whole) => {
+                    let handlers = Arc::clone(&self.openfga_handlers);
+                    return unary(request, write, |request| async move { handlers.write(request).await });
+                }
+                _ => *request.body_mut() = Body::new(Full::new(whole)),
             }
-            if method.name == "Check"
-                && let Some(message) = decode::<CheckRequest>(&whole)
-            {
-                let (checks, request) =
-                    (Arc::clone(&self.openfga_checks), tonic::Request::from_http(request.map(|_| message)));
-                return Box::pin(async move { Ok(encode(checks.check(request).await, names_gzip)) });
-            }
-            *request.body_mut() = Body::new(Full::new(whole));
         }
         // Services of gRPC are always ready.
         if is_of_openfga { self.openfga.clone().call(request) } else { self.permissions.clone().call(request) }
     }
+}
+
+/// Answers a request whose body was `message`.
+fn unary<In, Out, F>(
+    request: Request<Body>,
+    message: In,
+    handler: impl FnOnce(tonic::Request<In>) -> F,
+) -> AnswerFuture<Infallible>
+where
+    Out: Message,
+    F: Future<Output = Result<tonic::Response<Out>, Status>> + Send + 'static,
+{
+    let names_gzip = accepts_gzip(request.headers());
+    let answer = handler(tonic::Request::from_http(request.map(|_| message)));
+    Box::pin(answer.map(move |answer| Ok(encode(answer, names_gzip))))
 }
 
 /// Whether `body` is one valid message, which takes too little memory to claim any.
@@ -138,7 +160,7 @@ fn encode<M: Message>(answer: Result<tonic::Response<M>, Status>, names_gzip: bo
     let length = message.encoded_len();
     let mut bytes = Vec::with_capacity(HEAD_BYTES + length);
     bytes.push(UNCOMPRESSED);
-    bytes.extend_from_slice(&u32::try_from(length).expect("the answer to a check has limits").to_be_bytes());
+    bytes.extend_from_slice(&u32::try_from(length).expect("these answers have limits").to_be_bytes());
     message.encode(&mut bytes).expect("a vector grows as needed");
     let mut trailers = HeaderMap::new();
     trailers.insert(STATUS, HeaderValue::from_static("0"));

@@ -148,8 +148,8 @@ pub fn serve(
             middleware: middleware(&key, limits::MESSAGE_BYTES),
             permissions: permissions(&api.services),
             openfga: openfga(&api.services),
-            checks: Arc::new(Permissions::new(Arc::clone(&api.services))),
-            openfga_checks: Arc::new(Openfga::new(Arc::clone(&api.services))),
+            permissions_handlers: Arc::new(Permissions::new(Arc::clone(&api.services))),
+            openfga_handlers: Arc::new(Openfga::new(Arc::clone(&api.services))),
         };
         Ok((routes(api, key, reporter)?, languages, Some(direct_routes)))
     });
