@@ -1,6 +1,7 @@
 //! One version (a *state*) of the in-memory graph: its relationships at one revision, indexed by resource and by
 //! subject, and the set of relations that it holds. Cloning a state only increments a few reference counters.
 
+use std::borrow::Borrow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ const QUALIFIED_BYTES: usize = 256;
 const LOADED_BYTES: usize = 40;
 /// Approximate bytes of an empty state.
 const EMPTY_BYTES: usize = 8 << 10;
-/// Relationships whose subjects are brought into the CPU's cache together.
+/// Relationships whose ids are brought into the CPU's cache together.
 const PREFETCHED_TUPLES: usize = 128;
 
 pub(super) static UNQUALIFIED: Qualifiers = Qualifiers { caveat: None, expires_at: None };
@@ -190,9 +191,16 @@ impl State {
     }
 
     /// Removes relationships. Returns how many of them existed.
-    pub(super) fn delete(&mut self, keys: &[TupleKey]) -> usize {
-        let known = keys.iter().filter_map(|key| self.entry_key(Probe::of(key), &mut ProbeHint::Unknown));
-        let mut wanted: SmallVec<Entry, 1> = known.map(Entry::wanted).collect();
+    pub(super) fn delete(&mut self, keys: &[impl Borrow<TupleKey>]) -> usize {
+        let mut wanted: SmallVec<Entry, 1> = SmallVec::with_capacity(keys.len());
+        for some in keys.chunks(PREFETCHED_TUPLES) {
+            let some_keys = || some.iter().map(Borrow::<TupleKey>::borrow);
+            if some.len() > 1 {
+                self.ids.prefetch(some_keys().flat_map(|key| [&key.resource.object_id, &key.subject.object.object_id]));
+            }
+            let known = some_keys().filter_map(|key| self.entry_key(Probe::of(key), &mut ProbeHint::Unknown));
+            wanted.extend(known.map(Entry::wanted));
+        }
         if wanted.is_empty() {
             return 0;
         }

@@ -1,6 +1,7 @@
 //! Updates the in-memory graph of relationships in log order. The only writer builds the next *state* (version of the
 //! graph), and then publishes it to readers.
 
+use std::borrow::Borrow;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -62,7 +63,8 @@ impl GraphWriter {
         let deletes = |update: &TupleUpdate| update.kind == UpdateKind::Delete;
         for run in updates.chunk_by(|a, b| deletes(a) == deletes(b)) {
             if deletes(&run[0]) {
-                run.iter().for_each(|update| self.delete(at, &update.tuple.key));
+                let keys: SmallVec<&TupleKey, 1> = run.iter().map(|update| &update.tuple.key).collect();
+                self.delete_all(at, &keys);
             } else {
                 self.put_all(at, run.iter().map(|update| &update.tuple))?;
             }
@@ -87,7 +89,7 @@ impl GraphWriter {
     }
 
     /// Like [`Self::delete`] for each of `keys`, which costs less than one by one.
-    pub fn delete_all(&mut self, at: Revision, keys: &[TupleKey]) {
+    pub fn delete_all(&mut self, at: Revision, keys: &[impl Borrow<TupleKey>]) {
         let count = self.next.delete(keys);
         if count > 0 {
             self.changed(at, count);

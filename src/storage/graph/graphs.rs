@@ -325,7 +325,7 @@ impl CommitObserver for Graphs {
                     Ok(())
                 }
                 StoreChange::DeleteAll(keys) => {
-                    writer.delete_all(at, keys);
+                    writer.delete_all(at, keys.as_slice());
                     Ok(())
                 }
                 StoreChange::DeleteStore => {

@@ -31,11 +31,15 @@ use super::{
 
 /// Room for the records of a small batch.
 const USUAL_BATCH_BYTES: usize = 1000;
+/// At least what the two versions of a tuple add to a batch, beside their names and qualifiers.
+const VERSIONS_BYTES: usize = 80;
 
 /// The open batch of a [`RocksStore`](super::RocksStore).
 pub struct RocksBatch<'a> {
     generation: Arc<DatabaseInstance>,
     batch: WriteBatch,
+    /// The room that `batch` was created with.
+    reserved_bytes: usize,
     tuples: TupleOverlay,
     /// Deleted tuples that `tuples` may lack. They are added before the batch reads the engine again, which is rare.
     deleted: Vec<(StoreId, Arc<Vec<TupleKey>>)>,
@@ -75,6 +79,7 @@ impl<'a> RocksBatch<'a> {
         Self {
             generation,
             batch,
+            reserved_bytes: 0,
             tuples,
             deleted: Vec::new(),
             schemas,
@@ -117,6 +122,15 @@ impl<'a> RocksBatch<'a> {
             if let Some(entry) = what.and_then(|qualifiers| entry((at, qualifiers))) {
                 self.batch.put_cf(self.generation.handle(Family::Meta), entry, []);
             }
+        }
+    }
+
+    /// Makes room in a batch that is still empty. Growing would copy a large batch, into fresh memory; room that is never touched
+    /// costs nothing.
+    fn reserve(&mut self, bytes: usize) {
+        if bytes > self.reserved_bytes && self.batch.is_empty() {
+            self.reserved_bytes = USUAL_BATCH_BYTES + bytes;
+            self.batch = WriteBatch::with_capacity_bytes(self.reserved_bytes);
         }
     }
 
@@ -231,10 +245,8 @@ impl StateBatch for RocksBatch<'_> {
     fn fetch(&mut self, keys: &mut dyn Iterator<Item = (StoreId, &TupleKey)>) -> Result<(), StoreError> {
         self.remember_deleted();
         self.tuples.prefetch(&self.generation, keys)?;
-        if self.batch.is_empty() {
-            // Most tuples are fetched in order to be written: in both orders, and to the changelog.
-            self.batch = WriteBatch::with_capacity_bytes(USUAL_BATCH_BYTES + 3 * self.tuples.key_bytes());
-        }
+        // Most tuples are fetched in order to be written: in both orders with their values, and to the changelog.
+        self.reserve(4 * self.tuples.key_bytes());
         Ok(())
     }
 
@@ -326,6 +338,7 @@ impl StateBatch for RocksBatch<'_> {
         }
         self.order.note(at);
         let tombstone = values::encode_version(None, None)?;
+        self.tuples.reserve_versions(&keys, &tombstone);
         for key in &keys {
             match self.tuples.find(store, key) {
                 Some(slot) => self.add_version(slot, store, at, key, None, &tombstone),
@@ -399,8 +412,9 @@ impl StateBatch for RocksBatch<'_> {
 
     fn put_change(&mut self, store: StoreId, at: Revision, change: &ChangeRecord) -> Result<(), StoreError> {
         self.order.note(at);
-        let family = self.generation.handle(Family::Changelog);
-        self.batch.put_cf(family, keys::change_key(store, at), codec::encode_change(change)?);
+        let record = codec::encode_change(change)?;
+        self.reserve(3 * record.len() + VERSIONS_BYTES * change.updates.len());
+        self.batch.put_cf(self.generation.handle(Family::Changelog), keys::change_key(store, at), record);
         self.permit.note(store, at, StoreChange::Logged);
         Ok(())
     }

@@ -39,6 +39,12 @@ impl ByteList {
         &self.bytes[begin..self.ends[position]]
     }
 
+    /// Makes room for `count` more strings, of `bytes` together.
+    pub(super) fn reserve(&mut self, count: usize, bytes: usize) {
+        self.ends.reserve(count);
+        self.bytes.reserve(bytes);
+    }
+
     /// Adds the string that `append` appends to the buffer.
     pub(super) fn push(&mut self, append: impl FnOnce(&mut Vec<u8>)) {
         append(&mut self.bytes);

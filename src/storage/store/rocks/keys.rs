@@ -257,6 +257,12 @@ pub fn tuple_key(store: StoreId, order: ScanOrder, key: &TupleKey, at: Revision)
     tuple_prefix(store, order, TupleNames::of(key)).version(at)
 }
 
+/// The length of a [`tuple_key`].
+pub(super) fn tuple_key_bytes(key: &TupleKey) -> usize {
+    let names = TupleNames::of(key).in_order(ScanOrder::ByResource);
+    STORE_BYTES + names.iter().map(|name| name.len() + 1).sum::<usize>() + INDEX_BYTES
+}
+
 pub(super) fn append_tuple_key(bytes: &mut Vec<u8>, store: StoreId, order: ScanOrder, key: &TupleKey, at: Revision) {
     let mut prefix = Prefix { bytes: std::mem::take(bytes) };
     prefix.bytes.extend_from_slice(&store.get().to_be_bytes());
@@ -297,8 +303,7 @@ pub(super) fn has_group(key: &[u8]) -> bool {
 
 fn group_end(key: &[u8]) -> Option<usize> {
     let names = key.get(STORE_BYTES..)?;
-    let separators = names.iter().enumerate().filter(|(_, byte)| **byte == SEPARATOR);
-    separators.map(|(i, _)| STORE_BYTES + i + 1).nth(GROUP_PARTS - 1)
+    memchr::memchr_iter(SEPARATOR, names).nth(GROUP_PARTS - 1).map(|separator| STORE_BYTES + separator + 1)
 }
 
 /// The key of a version in a family with one value per store: schemas, counters.

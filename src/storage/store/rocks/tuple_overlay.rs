@@ -133,6 +133,14 @@ impl TupleOverlay {
         iterator.newest_of_all(&self.slot_keys, &sorted_slots, &mut |slot, live| slots[slot].live = live)
     }
 
+    /// Makes room for a pending version of each of `tuples`, with `value`.
+    pub(super) fn reserve_versions(&mut self, tuples: &[TupleKey], value: &[u8]) {
+        let key_bytes = tuples.iter().map(keys::tuple_key_bytes).sum();
+        self.by_resource.reserve(tuples.len(), key_bytes);
+        self.by_subject.reserve(tuples.len(), key_bytes);
+        self.values.reserve(tuples.len(), tuples.len() * value.len());
+    }
+
     /// Adds a pending version of a tuple. If the tuple has a `slot`, its encoded key is used again.
     pub(super) fn add_version(
         &mut self,
