@@ -147,7 +147,7 @@ impl CheckService {
         {
             METRICS.checks.inc();
             self.shadows.submit_sample(sample, &decision);
-            let unexplained = decision_log::note([(&item, Some(&decision))]);
+            let unexplained = decision_log::note_inline(&part, &item, &decision);
             self.note_paths(call, &part.0, unexplained).await;
             return Ok(CheckAnswer { answer: ItemAnswer { decision, explained: None }, zookie, raised });
         }

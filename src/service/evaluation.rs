@@ -21,6 +21,15 @@ const INLINE_DEPTH: u32 = 64;
 const INLINE_STEPS: u64 = 128;
 const INLINE_CAVEAT_STEPS: u64 = 5_000;
 
+fn inline_budget() -> Budget {
+    Budget {
+        max_depth: INLINE_DEPTH,
+        max_steps: INLINE_STEPS,
+        max_caveat_steps: INLINE_CAVEAT_STEPS,
+        cancel_token: CancelToken::default(),
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ItemAnswer {
     pub decision: Decision,
@@ -66,12 +75,7 @@ impl EvaluationContext {
         if !tries.is_worth_trying() {
             return None;
         }
-        let budget = Budget {
-            max_depth: INLINE_DEPTH,
-            max_steps: INLINE_STEPS,
-            max_caveat_steps: INLINE_CAVEAT_STEPS,
-            cancel_token: CancelToken::default(),
-        };
+        let budget = inline_budget();
         let decide =
             || part_of_trace!("evaluate").in_scope(|| self.decided(&ready, item, StorageTier::Memory, &budget));
         let decided = catch_unwind(AssertUnwindSafe(decide)).ok()?;
@@ -82,6 +86,16 @@ impl EvaluationContext {
             Err(_) => {}
         }
         decided.ok()
+    }
+
+    /// The whole explanation of a check that was [decided inline](Self::decide_inline), if that needs as little.
+    pub(crate) fn explain_inline(&self, item: &CheckItem, limits: ExplanationLimits) -> Option<Explanation> {
+        let ready = self.0.cached_schema(self.version(item))?;
+        let (tuples, budget) = (self.0.view.reader(StorageTier::Memory), inline_budget());
+        let explain =
+            || engine::explain(&ready.plan, &*tuples, item, self.0.time_bounds, &self.0.suspended, &budget, limits);
+        let (_, explanation) = catch_unwind(AssertUnwindSafe(explain)).ok()?.ok()?;
+        (!explanation.truncated).then_some(explanation)
     }
 
     /// Refuses an item that has no answer, whatever the relationships are.

@@ -16,6 +16,9 @@ use quorate_storage::store::Overlay;
 use super::{Backend, ReadContext, SchemaChoice};
 use crate::{Call, Consistency};
 
+/// The most contextual relationships that are validated on the network thread.
+const INLINE_TUPLES: usize = 100;
+
 /// The state that a query about permissions is asked in.
 #[derive(Debug, Clone, Copy)]
 pub struct QueryState<'a> {
@@ -100,24 +103,33 @@ impl Backend {
         if contextual.is_empty() {
             return Ok(read_context);
         }
-        let base = read_context.clone();
-        let tuples = contextual.to_vec();
-        let validate = move || {
-            let ready = base.active_schema()?;
-            tuples.iter().try_for_each(|tuple| {
-                ready.schema().check_tuple(tuple)?;
-                check_contextual(ready.schema(), &tuple.key)
-            })
-        };
-        self.pool.run(call.deadline, validate).await?;
+        // Comparing the names of a few tuples takes less time than handing them to the pool. Refusals are left to the pool.
+        let is_valid = contextual.len() <= INLINE_TUPLES
+            && contextual.iter().all(|tuple| tuple.qualifiers.caveat.is_none())
+            && read_context
+                .cached_schema(SchemaChoice::Active)
+                .is_some_and(|ready| check_contextual(ready.schema(), contextual).is_ok());
+        if !is_valid {
+            let (base, tuples) = (read_context.clone(), contextual.to_vec());
+            let validate = move || check_contextual(base.active_schema()?.schema(), &tuples);
+            // Boxed, or this rare future would enlarge the future of every check.
+            Box::pin(self.pool.run(call.deadline, validate)).await?;
+        }
         with_decisions(|decisions| decisions.bring(contextual));
-        read_context.view = Arc::new(Overlay::new(read_context.view, contextual.to_vec()));
+        read_context.view = Arc::new(Overlay::new(read_context.view, contextual.iter().cloned()));
         Ok(read_context)
     }
 }
 
+fn check_contextual(schema: &Schema, tuples: &[Tuple]) -> Result<(), Error> {
+    tuples.iter().try_for_each(|tuple| {
+        schema.check_tuple(tuple)?;
+        refuse_value(schema, &tuple.key)
+    })
+}
+
 /// Refuses a value among the relationships that come with a query: no request overrules what is stored.
-fn check_contextual(schema: &Schema, key: &TupleKey) -> Result<(), Error> {
+fn refuse_value(schema: &Schema, key: &TupleKey) -> Result<(), Error> {
     if schema.attribute(key.resource.object_type.as_str(), key.relation.as_str()).is_none() {
         return Ok(());
     }

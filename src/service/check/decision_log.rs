@@ -26,6 +26,18 @@ pub(crate) fn note<'a>(decided: impl IntoIterator<Item = (&'a CheckItem, Option<
     noted.unwrap_or_default()
 }
 
+/// The same for a check that was decided on the network thread. Its path is usually as quick to find there.
+pub(crate) fn note_inline(context: &EvaluationContext, item: &CheckItem, decision: &Decision) -> Vec<Unexplained> {
+    let mut unexplained = note([(item, Some(decision))]);
+    if let [(index, _)] = unexplained[..]
+        && let Some(explanation) = context.explain_inline(item, PATH_LIMITS)
+    {
+        with_decisions(|decisions| decisions.explain(index, &explanation));
+        unexplained.clear();
+    }
+    unexplained
+}
+
 /// The same for the answers to many queries.
 pub(crate) fn note_all(items: &[CheckItem], answers: &[Result<ItemAnswer, Error>]) -> Vec<Unexplained> {
     note(items.iter().zip(answers.iter().map(|answer| answer.as_ref().ok().map(|answer| &answer.decision))))
