@@ -101,6 +101,7 @@ impl Queue {
         if !self.put(slot, lines, Some(waiter)) || (!required && self.is_failing()) {
             return unwritten;
         }
+        self.status.wait_begun.notify_one();
         match timeout(WRITE_TIMEOUT, written).await {
             Ok(Ok(true)) => Ok(()),
             Ok(Ok(false) | Err(_)) => unwritten,

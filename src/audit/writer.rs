@@ -27,6 +27,8 @@ use crate::process_event::ProcessEvent;
 const MAX_ENTRIES: usize = 1024;
 /// The maximum size of one write. Collectors take messages of 4 MiB.
 const MAX_BYTES_PER_WRITE: usize = 1 << 20;
+/// How long lines that nobody waits for gather after a write. Waking this thread for each line would cost more than a check.
+const GATHER_TIME: Duration = Duration::from_millis(1);
 /// The time between two attempts to write the same lines. For a collector it doubles with each failure.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const COLLECTOR_BACKOFF: Backoff = Backoff::new(RETRY_INTERVAL, Duration::from_secs(8));
@@ -107,6 +109,8 @@ pub(crate) struct WriterStatus {
     backlog: Mutex<Option<BacklogFile>>,
     /// Ends a backoff, because somebody flushes.
     pub(crate) flush_begun: Notify,
+    /// Ends the gathering of lines, because somebody waits for the writer.
+    pub(crate) wait_begun: Notify,
 }
 
 impl WriterStatus {
@@ -222,6 +226,7 @@ impl Writer {
                     Entry::Flush(waiter) => flushing.push(waiter),
                 }
             }
+            let is_awaited = !waiting.is_empty();
             let mut is_written = self.write(&lines, &mut waiting).await;
             notify(&mut waiting, is_written);
             if !flushing.is_empty() || Instant::now() >= gap_at {
@@ -229,6 +234,9 @@ impl Writer {
                 gap_at = Instant::now() + GAP_INTERVAL.max(self.sink.backoff(self.failures));
             }
             notify(&mut flushing, is_written);
+            if !is_awaited && !lines.is_empty() && self.queue.len() < MAX_ENTRIES / 8 {
+                let _ = tokio::time::timeout(GATHER_TIME, self.status.wait_begun.notified()).await;
+            }
         }
     }
 
