@@ -9,7 +9,9 @@ use quorate_storage::store::{StateBatch, StoreError};
 use super::super::command_context::CommandContext;
 use super::super::jobs::Stager;
 use super::reference_counts::{CountedSource, ReferenceCounts};
-use crate::sources::{Row, RowState, SourceBound, SourceCounts, SourceKey, SourceRefusal, SourceReport, SourceState};
+use crate::sources::{
+    Row, RowChange, RowState, SourceBound, SourceCounts, SourceKey, SourceRefusal, SourceReport, SourceState,
+};
 
 /// A changed row: its name, its old state, and its new state.
 type RowReplacement = (RowName, Option<Row>, Option<Row>);
@@ -60,25 +62,47 @@ impl<'a> ChangeSet<'a> {
         }
     }
 
-    /// Reads the known states of these rows, in their order. Also prefetches, in one read, the relationships that they
-    /// give and the `others`.
+    /// Reads the known states of these rows, in their order. Also prefetches the relationships that they give.
     pub(super) fn rows<'b, B: StateBatch>(
         &self,
         batch: &mut B,
         names: impl Iterator<Item = &'b RowName>,
-        others: impl Iterator<Item = &'b Tuple>,
+    ) -> Result<Vec<Option<Row>>, StoreError> {
+        let found = self.read_rows(batch, names)?;
+        self.prefetch(batch, found.iter().flat_map(given).collect())?;
+        Ok(found)
+    }
+
+    /// The same for rows that `changes` replace, with the relationships before and after. Most updates in a database change no
+    /// mapped column, and the relationships of such a row are never read.
+    pub(super) fn rows_before<B: StateBatch>(
+        &self,
+        batch: &mut B,
+        changes: &[RowChange],
+    ) -> Result<Vec<Option<Row>>, StoreError> {
+        let found = self.read_rows(batch, changes.iter().map(|change| &change.row))?;
+        let differing = changes.iter().zip(&found).filter(|(change, row)| !change.state.tuples().eq(given(row)));
+        self.prefetch(batch, differing.flat_map(|(change, row)| change.state.tuples().chain(given(row))).collect())?;
+        Ok(found)
+    }
+
+    fn read_rows<'b, B: StateBatch>(
+        &self,
+        batch: &mut B,
+        names: impl Iterator<Item = &'b RowName>,
     ) -> Result<Vec<Option<Row>>, StoreError> {
         let keys: Vec<Vec<u8>> = names.map(|row| SourceKey::Row(self.state.number, row).key()).collect();
         batch.prefetch_values(self.store, keys.clone())?;
-        let read = |key: &Vec<u8>| batch.value(self.store, key)?.map(|record| Row::decode(&record)).transpose();
-        let found: Vec<Option<Row>> = keys.iter().map(read).collect::<Result<_, StoreError>>()?;
-        let mut given: Vec<&Tuple> = others.collect();
-        given.extend(found.iter().flatten().flat_map(|row| row.state.given()));
-        ReferenceCounts::fetch(batch, self.store, &self.state, given.iter().copied())?;
-        if let Some(stager) = self.stager.as_deref().filter(|stager| stager.job.changes > 0) {
-            stager.fetch(batch, given.iter().map(|tuple| &tuple.key))?;
+        keys.iter().map(|key| batch.value(self.store, key)?.map(|record| Row::decode(&record)).transpose()).collect()
+    }
+
+    /// Reads what changes of these relationships will need, at once.
+    fn prefetch<B: StateBatch>(&self, batch: &mut B, tuples: Vec<&Tuple>) -> Result<(), StoreError> {
+        ReferenceCounts::fetch(batch, self.store, &self.state, tuples.iter().copied())?;
+        match self.stager.as_deref().filter(|stager| stager.job.changes > 0) {
+            Some(stager) => stager.fetch(batch, tuples.iter().map(|tuple| &tuple.key)),
+            None => Ok(()),
         }
-        Ok(found)
     }
 
     /// Whether a row state with this version is newer than the known one.

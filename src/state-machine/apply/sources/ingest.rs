@@ -40,8 +40,7 @@ pub(super) fn ingest<B: StateBatch>(
     }
     draft.state.settled_below = draft.state.settled_below.max(ingest.settled_below);
     let before = draft.state.counts;
-    let names = ingest.changes.iter().map(|change| &change.row);
-    let known = draft.rows(batch, names, ingest.changes.iter().flat_map(|change| change.state.tuples()))?;
+    let known = draft.rows_before(batch, &ingest.changes)?;
     let mut report = SourceReport::default();
     for (change, known) in ingest.changes.iter().zip(known) {
         if known.as_ref().is_some_and(|known| !draft.is_newer(change.version, known)) {

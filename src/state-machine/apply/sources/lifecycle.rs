@@ -258,7 +258,7 @@ fn retry<B: StateBatch>(
     accepted: &[RowName],
     handed_back: &[RowName],
 ) -> Result<(), StoreError> {
-    let known = draft.rows(batch, accepted.iter().chain(handed_back), std::iter::empty())?;
+    let known = draft.rows(batch, accepted.iter().chain(handed_back))?;
     for (name, row) in accepted.iter().chain(handed_back).zip(known) {
         let Some(row) = row else { continue };
         let state = match row.state.clone() {
@@ -293,7 +293,7 @@ fn forget<B: StateBatch>(
     context: CommandContext<'_>,
     rows: &[RowName],
 ) -> Result<(), StoreError> {
-    let known = draft.rows(batch, rows.iter(), std::iter::empty())?;
+    let known = draft.rows(batch, rows.iter())?;
     for (name, row) in rows.iter().zip(known) {
         let Some(row) = row else { continue };
         let RowState::Gone { since } = row.state else { continue };
@@ -319,7 +319,7 @@ fn remove<B: StateBatch>(
     let Some(keep) = draft.state.removal_keeps_relationships else {
         return Ok(refused(SourceRefusal::Lost(draft.state.session)));
     };
-    let known = draft.rows(batch, rows.iter(), std::iter::empty())?;
+    let known = draft.rows(batch, rows.iter())?;
     for (name, row) in rows.iter().zip(known) {
         match row {
             Some(row) if keep => draft.forget(name, Some(row), None),

@@ -84,7 +84,7 @@ pub(super) fn sweep<B: StateBatch>(
         return Ok(Some(SourceRefusal::NoReconcile));
     }
     let before = draft.state.counts;
-    let known = draft.rows(batch, step.rows.iter(), std::iter::empty())?;
+    let known = draft.rows(batch, step.rows.iter())?;
     for (name, row) in step.rows.iter().zip(known) {
         let round = draft.state.round;
         let Some(row) = row.filter(|row| row.state.is_there() && row.round < round) else { continue };
