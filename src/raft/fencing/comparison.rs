@@ -86,12 +86,16 @@ impl Fencing {
 
     async fn compare_regularly(&self) {
         loop {
-            if self.peers.standing().obstacle(MessageKind::Compare).is_none() {
-                self.compare_with_members().await;
-            }
+            self.compare_if_allowed().await;
             self.peers.standing().first_comparison.cancel();
             // A leader that has noticed a loss tells the node at once.
             let _ = tokio::time::timeout(COMPARISON_INTERVAL, self.peers.acknowledgements().loss_noticed()).await;
+        }
+    }
+
+    pub(super) async fn compare_if_allowed(&self) {
+        if self.peers.standing().obstacle(MessageKind::Compare).is_none() {
+            self.compare_with_members().await;
         }
     }
 

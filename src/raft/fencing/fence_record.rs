@@ -70,6 +70,8 @@ impl Fencing {
         tasks::spawn_until(&self.stopping, async move {
             fencing.check_address().await;
             fencing.check_own_address().await;
+            // At once: the leader could otherwise replace the entries whose loss is another reason for a fence.
+            fencing.compare_if_allowed().await;
         });
         Ok(Some(fence))
     }
