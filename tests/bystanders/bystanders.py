@@ -27,6 +27,7 @@ class Bystander:
     call: Callable[[], None]
     is_change: bool = False
     is_at_edge: bool = False
+    needs_quorum: bool = False
 
 
 def expect(what: str, found: object, expected: object) -> None:
@@ -146,6 +147,7 @@ def connect(deployment: Deployment, store: str, patience: float) -> list[Bystand
     over_http = {} if deployment.tls_files else {"short list over HTTP": partial(node.short_list_over_http, deployment.gateways[0])}
     return [
         *(Bystander(store, name, call) for name, call in (reads(node) | over_http).items()),
+        Bystander(store, "consistent check", partial(node.check, messages.CONSISTENT), needs_quorum=True),
         *(Bystander(store, name, call, is_change=True) for name, call in changes.items()),
         *(Bystander(store, f"edge: {name}", call, is_at_edge=True) for name, call in at_edge.items()),
     ]

@@ -26,8 +26,8 @@ def own_calls_may_be_refused(bystander: Bystander) -> frozenset[str]:
     return REFUSED if bystander.store == OWN and not bystander.is_at_edge else NOTHING
 
 
-def changes_and_edges_need_a_quorum(bystander: Bystander) -> frozenset[str]:
-    return LATE if bystander.is_change or bystander.is_at_edge else NOTHING
+def late_without_a_quorum(bystander: Bystander) -> frozenset[str]:
+    return LATE if bystander.needs_quorum or bystander.is_change or bystander.is_at_edge else NOTHING
 
 
 @dataclass(frozen=True)
@@ -52,9 +52,10 @@ ROWS = {
     "steady-lookups": Row(readers.steady_lookups, documents=LONG_LIST),
     "exports": Row(readers.exports, documents=LONG_LIST),
     "import": Row(writers.an_import),
+    "large-deletions": Row(writers.large_deletions),
     # With this flag, the node keeps answering reads without a quorum.
     "writes-without-a-quorum": Row(
-        writers.writes_without_a_quorum, changes_and_edges_need_a_quorum, nodes=3, flags=("--max-staleness-ms=600000",)
+        writers.writes_without_a_quorum, late_without_a_quorum, nodes=3, flags=("--max-staleness-ms=600000",)
     ),
     "writes-that-await-an-edge": Row(writers.writes_that_await_an_edge),
     "flood-of-checks": Row(floods.flood_of_checks, own_reads_may_be_refused),

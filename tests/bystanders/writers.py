@@ -1,4 +1,4 @@
-"""Disturbers that write much at once: an import, and bulk writes that wait for a quorum or an edge."""
+"""Disturbers that write much at once: an import, large deletions, and bulk writes that wait for a quorum or an edge."""
 
 import itertools
 import signal
@@ -9,6 +9,7 @@ from functools import partial
 
 import grpc
 import messages
+from authzed.api import v1
 from authzed.api.v1.permission_service_pb2 import ImportBulkRelationshipsResponse
 from bystanders import expect
 from deployment import OWN
@@ -45,6 +46,30 @@ def an_import(disturbance: Disturbance) -> None:
         disturbance.notes.append(f"{response.num_loaded} relationships were imported")
 
     disturbance.in_background(partial(disturbance.tally("import").attempt, load, disturbance.demands))
+
+
+def large_deletions(disturbance: Disturbance) -> None:
+    """Imports nearly 100,000 relationships and deletes them in one atomic write, again and again. Both must succeed."""
+    client, batches = disturbance.deployment.at_node(OWN), 100
+    options = {"metadata": client.metadata, "timeout": 600}
+
+    def load(serials: range) -> None:
+        send = client.channel.stream_unary(f"{messages.PERMISSIONS}ImportBulkRelationships")
+        send((messages.numbered(messages.import_batch(), serial) for serial in serials), **options)
+
+    def delete(prefix: str) -> None:
+        matching = v1.RelationshipFilter(resource_type="log", optional_resource_id_prefix=prefix)
+        response = client.permissions.DeleteRelationships(v1.DeleteRelationshipsRequest(relationship_filter=matching), **options)
+        expect("deleted relationships", response.relationships_deleted_count, 999 * batches)
+
+    def repeat() -> None:
+        for number in itertools.takewhile(lambda _: not disturbance.is_over.is_set(), itertools.count()):
+            serials = range(number * batches, (number + 1) * batches)
+            disturbance.tally("import").attempt(partial(load, serials), disturbance.demands)
+            # The serial numbers of one import differ only in their last two digits.
+            disturbance.tally("deletion").attempt(partial(delete, f"{number:06}"), disturbance.demands)
+
+    disturbance.in_background(repeat)
 
 
 def keep_bulk_writes_open(disturbance: Disturbance, count: int, metadata: Sequence[tuple[str, str]] = ()) -> None:
