@@ -28,7 +28,9 @@ SLOW_NODE = [
 ]
 # Valgrind would count the instruction `rep movsb` once for each byte.
 WITHOUT_REP = "glibc.cpu.x86_rep_movsb_threshold=1000000000:glibc.cpu.x86_rep_stosb_threshold=1000000000"
-ALLOCATORS = {"mi_malloc_aligned", "mi_zalloc_aligned", "mi_realloc_aligned", "malloc", "calloc", "realloc", "posix_memalign"}
+ALLOCATORS = {"malloc", "calloc", "realloc", "posix_memalign"} | {
+    f"mi_{name}{suffix}" for name in ("malloc", "zalloc", "realloc") for suffix in ("", "_aligned")
+}
 # Reading the clock is a system call only under Valgrind.
 CLOCKS = {"clock_gettime", "__gettimeofday_syscall", "time_syscall"}
 # Runs only while a node finds its timers late, and therefore queues calls. On a busy machine, a node under Valgrind does.
