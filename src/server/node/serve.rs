@@ -28,6 +28,9 @@ use super::{ServeError, formation, peer_listener, suspension_ends};
 
 /// Time limit for a stopping leader to hand over to another node. Clients are served meanwhile.
 const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time for the other members to hear of the new leader. Until then they forward writes to this node, and a connection that is
+/// reset would leave their outcome unknown.
+const HANDOVER_GRACE: Duration = Duration::from_millis(250);
 
 /// How long calls from other nodes may take to end. They all retry, so cutting one off does no harm.
 const PEER_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -193,7 +196,10 @@ async fn drained(stop: &CancellationToken, services: &Services, delay: Duration)
 async fn hand_over(node: &Node) {
     let MembershipState::Member(member) = node.membership_state() else { return };
     match tokio::time::timeout(LEADER_TRANSFER_TIMEOUT, member.replica.hand_over()).await {
-        Ok(Ok(Some(leader))) => tracing::info!(leader = leader.0, "another node leads, so this one can stop"),
+        Ok(Ok(Some(leader))) => {
+            tracing::info!(leader = leader.0, "another node leads, so this one can stop");
+            tokio::time::sleep(HANDOVER_GRACE).await;
+        }
         Ok(Ok(None)) => {}
         Ok(Err(error)) => tracing::warn!(%error, "this node stops while it leads; the others will elect a new leader"),
         Err(_) => {

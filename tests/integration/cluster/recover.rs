@@ -102,7 +102,8 @@ async fn one_node_of_three_goes_on_as_a_new_cluster() {
     assert_eq!(cluster.nodes[returning].start().await, "member");
     eventually("the refusal is in its log", Duration::from_secs(20), async || {
         let log = cluster.nodes[returning].log();
-        if log.contains("another cluster") { Ok(()) } else { Err("no word of another cluster") }
+        // The survivor's word that the cluster was abandoned can fence the node before any of its calls is refused.
+        if log.contains("another cluster") || log.contains("its cluster was abandoned") { Ok(()) } else { Err(log) }
     })
     .await;
     let peers = vec![cluster.nodes[survivor].peer_address.clone()];
