@@ -579,6 +579,32 @@ open = true
 }
 
 #[tokio::test]
+async fn a_sender_constrained_token_counts_only_if_somebody_verifies_its_possession() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let signer = Signer::generate();
+    std::fs::write(directory.path().join("jwks.json"), signer.keys()).expect("writable");
+    let bound = signer.token(
+        &serde_json::json!({ "sub": "ann", "iss": "https://id.example", "aud": "site", "cnf": { "x5t#S256": "hash" } }),
+    );
+    for (setting, token, passes) in
+        [("", &token_of_ann(&signer), true), ("", &bound, false), ("possession_is_verified = true", &bound, true)]
+    {
+        let text = format!(
+            "subject = \"user:{{jwt:sub}}\"\n[jwt]\n{ISSUER}keys = \"jwks.json\"\n{setting}\n\
+             [[rule]]\npath = \"/\"\nresource = \"site:main\"\npermission = \"view\"\n"
+        );
+        let rules =
+            Arc::new(Rules::read(&directory.path().join("rules.toml").display().to_string(), &text).expect("valid"));
+        for trust in [Trust::Verify, Trust::Gateway] {
+            let fixed = FixedDecider::allowing(&["site:main#view@user:ann"]);
+            let gate = Gate::new(fixed, Arc::clone(&rules), trust, DECISION_TIMEOUT).expect("it has keys");
+            let decision = decide(&gate, "GET /", &[("authorization", &format!("Bearer {token}"))]).await;
+            assert_eq!(matches!(decision, GateDecision::Allowed(_)), passes, "{trust:?} {setting}: {decision:?}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_token_that_only_the_gateway_verifies_needs_its_exact_spelling() {
     let directory = tempfile::tempdir().expect("a directory");
     let signer = Signer::generate();

@@ -24,6 +24,8 @@ pub struct JwtSettings {
     pub algorithm: Option<String>,
     /// The accepted values of `typ`, in lower case; empty for any. A token without `typ` counts as `jwt`.
     pub types: Vec<String>,
+    /// Whether the gateway or the application verifies the proof of possession of a sender-constrained token (`cnf`).
+    pub possession_is_verified: bool,
 }
 
 impl Default for JwtSettings {
@@ -37,6 +39,7 @@ impl Default for JwtSettings {
             cookie: None,
             algorithm: None,
             types: Vec::new(),
+            possession_is_verified: false,
         }
     }
 }

@@ -60,6 +60,9 @@ pub enum TokenFault {
     /// `aud` lacks the required audience.
     #[error("the token is for another audience")]
     Audience,
+    /// It has `cnf`, and nobody is known to verify the proof of possession.
+    #[error("the token is bound to a key of its sender (cnf), which cannot be verified here; request a bearer token")]
+    SenderConstrained,
 }
 
 /// What a token says about its signer. It only tells where to look for the key.
@@ -167,6 +170,9 @@ fn validate_claims(claims: &Map<String, Value>, settings: &JwtSettings, now: u64
     };
     if settings.audience.as_ref().is_some_and(|audience| !is_for(audience)) {
         return Err(TokenFault::Audience);
+    }
+    if !settings.possession_is_verified && claims.get("cnf").is_some_and(|binding| !binding.is_null()) {
+        return Err(TokenFault::SenderConstrained);
     }
     Ok(())
 }

@@ -125,6 +125,8 @@ pub(super) struct JwtTable {
     cookie: Option<Placed<String>>,
     algorithm: Option<Placed<String>>,
     r#type: Option<String>,
+    #[serde(default)]
+    possession_is_verified: bool,
 }
 
 impl JwtTable {
@@ -144,6 +146,7 @@ impl JwtTable {
             algorithm: self.algorithm.map(known_algorithm).transpose()?,
             // Tokens that say that they are for another purpose are refused even if the file names no type.
             types: self.r#type.map_or_else(JwtSettings::usual_types, |one| vec![token_type(&one)]),
+            possession_is_verified: self.possession_is_verified,
         };
         Ok((settings, self.proxy.map(|proxy| discovery_proxy(&proxy, discovery.is_some())).transpose()?))
     }

@@ -215,8 +215,6 @@ impl TokenRing {
     fn verify(&self, token: &str, hash: blake3::Hash, now_s: u64) -> Result<Verified, Denied> {
         const OTHER: &str =
             "the token is from an issuer (iss) that the key file does not name; its `url` must be exactly that";
-        const BOUND: &str =
-            "the token is bound to a key of its sender (cnf), which cannot be verified here; request a bearer token";
         let invalid = |why: &str| Denied::Token(Error::new(ErrorCode::Unauthenticated, why).with("token", "invalid"));
         let unverified = UnverifiedToken::read(token).filter(|_| !self.is_empty()).ok_or(Denied::Wrong)?;
         let at = self.issuer_of(&unverified).ok_or_else(|| invalid(OTHER))?;
@@ -233,9 +231,6 @@ impl TokenRing {
             TokenFault::Audience => invalid(&format!("{fault}: `aud` lacks {}", entry.audience)),
             other => invalid(&other.to_string()),
         })?;
-        if claims.get("cnf").is_some_and(|binding| !binding.is_null()) {
-            return Err(invalid(BOUND));
-        }
         let claim = entry.subject_claim.as_deref().unwrap_or("sub");
         let subject = match <[String; 1]>::try_from(grants::values(&claims, claim)) {
             Ok([one]) if (1..=MAX_SUBJECT_BYTES).contains(&one.len()) && !one.contains(char::is_control) => one,
