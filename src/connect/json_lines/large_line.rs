@@ -1,6 +1,6 @@
 //! Chooses the relationships that are sent for a line that is too large. Its row fails, so the nodes store only its restrictions,
 //! beside those earlier ones that can only restrict. What fits into a row is therefore chosen so that no ban is lifted, and new bans
-//! take effect as far as there is room.
+//! take effect as far as there is room. A row that may lack a ban even so is marked, and keeps its source from being current.
 
 use std::collections::HashSet;
 
@@ -12,6 +12,9 @@ use quorate_wire::quorate::v1 as wire;
 
 use super::line::MAX_LINE_BYTES;
 
+/// The content of a stored row that may lack a restriction of its line.
+pub(super) const LACKS_RESTRICTIONS: &[u8] = b"lacks_restrictions";
+
 /// Why a relationship is sent, most urgent first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Urgency {
@@ -21,8 +24,8 @@ enum Urgency {
     Other,
 }
 
-/// Shortens a failed row to what the cluster takes. `stored` is what the row gives now.
-pub(super) fn shorten(row: &mut wire::RowFails, stored: &[Relationship], effects: &[wire::RelationEffect]) {
+/// Shortens a failed row to what the cluster takes. `stored` is what the row gives now. Returns whether a restriction is left out.
+pub(super) fn shorten(row: &mut wire::RowFails, stored: &[Relationship], effects: &[wire::RelationEffect]) -> bool {
     let key_of = |relationship: &Relationship| to_stored_tuple(relationship.clone()).ok().map(|tuple| tuple.key);
     let stored: HashSet<TupleKey> = stored.iter().filter_map(key_of).collect();
     let urgency = |relationship: &Relationship| {
@@ -44,13 +47,16 @@ pub(super) fn shorten(row: &mut wire::RowFails, stored: &[Relationship], effects
     let certain = std::mem::take(&mut row.relationships).into_iter().map(|it| (it, true));
     let mut all: Vec<_> = certain.chain(std::mem::take(&mut row.uncertain).into_iter().map(|it| (it, false))).collect();
     all.sort_by_cached_key(|(relationship, _)| urgency(relationship));
-    let mut bytes = 0;
-    for (relationship, is_certain) in all.into_iter().take(limits::RELATIONSHIPS_PER_ROW) {
+    let (mut bytes, mut lacks_restriction) = (0, false);
+    for (position, (relationship, is_certain)) in all.into_iter().enumerate() {
         let length = relationship.encoded_len();
-        if bytes + length <= 2 * MAX_LINE_BYTES {
+        if position < limits::RELATIONSHIPS_PER_ROW && bytes + length <= 2 * MAX_LINE_BYTES {
             bytes += length;
             let list = if is_certain { &mut row.relationships } else { &mut row.uncertain };
             list.push(relationship);
+        } else {
+            lacks_restriction = lacks_restriction || urgency(&relationship) != Urgency::Other;
         }
     }
+    lacks_restriction
 }

@@ -44,6 +44,8 @@ pub(super) struct LineChange {
     pub(super) change: wire::RowChange,
     /// Whether the row has failed for its size. The change then has all of the line's relationships, and must be shortened.
     pub(super) is_too_large: bool,
+    /// Whether only the ends of the line were read, so that its relationships are unknown.
+    pub(super) is_unread: bool,
 }
 
 impl JsonLinesConnector {
@@ -87,7 +89,7 @@ impl JsonLinesConnector {
         if is_too_large {
             change.change = Some(row_change::Change::Fails(fail_for_size(change.change.take())));
         }
-        Ok(LineChange { change, is_too_large })
+        Ok(LineChange { change, is_too_large, is_unread: matches!(text, LineText::Ends(..)) })
     }
 
     /// Adds what can be told of a relationship that cannot be read: the same with escaped ids, its attribute, or its names without

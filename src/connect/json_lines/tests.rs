@@ -84,7 +84,7 @@ async fn a_line_of_any_length_fails_under_its_key_and_the_next_one_is_read() {
     let job = connector();
     for _ in 0..2 {
         let line = reader.next(1).await.expect("text").remove(0);
-        let LineChange { change, is_too_large } = job.change(&line.text, &job.mapping.relations()).expect("valid");
+        let LineChange { change, is_too_large, .. } = job.change(&line.text, &job.mapping.relations()).expect("valid");
         assert_eq!((change.key.as_str(), change.version, is_too_large), ("[a]", 7, true));
         assert!(matches!(change.change, Some(row_change::Change::Fails(wire::RowFails { was_read: false, .. }))));
     }

@@ -110,6 +110,33 @@ async fn a_following_connector_needs_a_choice_which_an_operator_can_override() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_row_whose_bans_do_not_fit_is_silence_also_after_a_rotation() {
+    let site = Site::new(RELATIONS).await;
+    let file = site.path("rows.jsonl");
+    site.write(&line("1", 1, &[ADA]));
+    site.append(&line("grants", 1, &of_users("doc:b#viewer", 1_001)));
+    let mut connector = site.follow(&site.narrow_key, &file, Some("5s"));
+    site.await_log("the row grants fails").await;
+    site.stays_current().await;
+
+    let mut bans = of_users("doc:a#banned", 1_000);
+    bans.push("doc:a#banned@user:ada".to_owned());
+    site.append(&line("bans", 1, &bans));
+    site.await_log("the row bans is too large, and may lack bans").await;
+    site.await_ada(None).await;
+
+    connector.kill().await.unwrap();
+    site.write("");
+    let ran = run_command(site.connector(KEY, &file, &["--once", "--name=first"]), 2 * SETTLE_LIMIT).await;
+    assert!(ran.code == Some(0) && ran.err.contains("may lack bans"), "{ran:?}");
+    assert!(site.cluster.client(0).check("doc:a#view@user:ada", fully()).await.is_err(), "the row is still stored");
+
+    site.write(&[line("bans", 2, &bans[..1_000]), line("more bans", 1, &bans[1_000..])].concat());
+    let _connector = site.follow(&site.narrow_key, &file, Some("5s"));
+    site.await_ada(Some(false)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quiet_file_is_current_and_a_line_that_holds_up_revocations_is_silence() {
     let site = Site::new(RELATIONS).await;
     site.write(&line("1", 1, &[ADA]));
