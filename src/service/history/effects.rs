@@ -16,7 +16,7 @@ use quorate_core::schema::{AttributeDefault, AttributeType, Dependent, Member, S
 use quorate_storage::store::{StoreError, TupleReader};
 use serde_json::Value as Json;
 
-use super::influence::{Influence, InfluenceGraph};
+use super::influence::{Influence, InfluenceGraph, Walk};
 use super::states::stored_values;
 use crate::backend::{ReadContext, SchemaChoice};
 
@@ -331,7 +331,11 @@ impl<'a> Effects<'a> {
         for version in
             self.versions.iter().filter(|it| it.schema.member(member.0.as_str(), member.1.as_str()).is_some())
         {
-            influences.push((version, version.graph.influence(&member, id, &self.states)?));
+            let sample = version.graph.walk(Walk::Sampled, &member, id, &self.states)?;
+            // The nodes that a sample lacks can only show a grant.
+            let is_enough = !sample.is_sample || (sample.permits && version.grants(&sample));
+            let influence = if is_enough { sample } else { version.graph.influence(&member, id, &self.states)? };
+            influences.push((version, influence));
         }
         // A relation that no permission excludes any longer can be asked about itself.
         let is_asked = influences.first().is_some_and(|(_, influence)| !influence.restricts);
