@@ -10,8 +10,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use crate::config::is_memory_scarce;
 
 /// With these, the allocators of our code and of RocksDB keep little freed memory. By default, they keep enough during an
-/// import to get a small node killed.
-const FRUGAL_ALLOCATORS: [(&str, &str); 2] = [("MIMALLOC_PURGE_DELAY", "10"), ("MALLOC_ARENA_MAX", "2")];
+/// import to get a small node killed. With any delay, mimalloc keeps 100 MiB more during large deletions.
+const FRUGAL_ALLOCATORS: [(&str, &str); 2] = [("MIMALLOC_PURGE_DELAY", "0"), ("MALLOC_ARENA_MAX", "2")];
 /// The limits of open files to try if the system names no maximum, or refuses it. On macOS there is none by default, the limit
 /// in force is 256, and the kernel refuses more than a number of its own, which is normally no less than the last one of these.
 const SENSIBLE_FILE_LIMITS: [u64; 2] = [1 << 16, 10_240];

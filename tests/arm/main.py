@@ -75,7 +75,7 @@ class MixedCluster(Cluster):
         super().__init__(folder, native, len(programs), FLAGS, name)
         self.programs = programs
         # Otherwise a node with little memory would execute its own binary again, which only qemu can run.
-        self.environment["MIMALLOC_PURGE_DELAY"] = "10"
+        self.environment["MIMALLOC_PURGE_DELAY"] = "0"
 
     def binary_of(self, number: int) -> str:
         return self.programs[number]
