@@ -85,7 +85,7 @@ struct ImportProgress {
     loaded_later: u64,
     /// The first and the last entry that was stored.
     written: Option<(Zookie, Zookie)>,
-    /// Whether the first full entry has decided if there is a job.
+    /// Whether the stream has exceeded one entry, which decides if there is a job.
     is_long: bool,
     /// The job, until it ends. Meanwhile the counts are of staged tuples.
     job: Option<ImportJob>,
@@ -155,13 +155,14 @@ impl TupleService {
             };
             let Some(batch) = batch.await.map_err(late)? else { break };
             for tuple in batch? {
-                pending.add(tuple)?;
+                // A full entry waits for the next tuple: a stream that ends here needs no job, which would triple its cost.
                 if pending.is_full() {
                     if !std::mem::replace(&mut progress.is_long, true) {
                         progress.job = self.begin_job(call).await?;
                     }
                     self.create(call, std::mem::take(&mut pending), progress).await?;
                 }
+                pending.add(tuple)?;
             }
             if let Some(job) = progress.job.as_mut().filter(|job| monotonic() >= job.last_call + KEEP_ALIVE) {
                 self.stage(call, job, Vec::new(), false).await?;
