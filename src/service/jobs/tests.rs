@@ -11,7 +11,7 @@ use super::*;
 use crate::testing::{TestNode, call, key, update};
 use crate::{
     CheckItem, Consistency, DeleteTuples, Explain, IngestResult, JobMark, RowChange, RowUpdate, Services,
-    SourceLeaseToken, WaitForSource,
+    SourceLeaseToken, SweepAnswer, SweepRequest, WaitForSource,
 };
 
 const SCHEMA: &str = "use attributes
@@ -437,6 +437,53 @@ async fn a_transaction_that_deletes_and_inserts_the_same_rows_changes_nothing() 
         assert!(answers.iter().all(|it| *it == Some(answer)), "{user}: {answers:?}");
     }
     assert_eq!(site.stored().await.len(), 4);
+}
+
+#[tokio::test]
+async fn a_wait_for_an_earlier_version_includes_the_staged_removals_of_a_reconcile() {
+    let site = Site::with(&[]).await;
+    let mut connector = Connector::open(&site);
+    let wait = WaitForSource { source: source(), version: 1, position_only: false };
+    connector.send(JobMark::None, &[("1", "doc:a#viewer@user:zoe")]).await;
+    assert_eq!(connector.send(JobMark::Continues, &[("1", "")]).await, Some(1));
+    let late = site.services.sources.wait_for_source(hasty(), wait.clone()).await.expect_err("zoe is still a viewer");
+    assert!(late.message.contains("1 changes are staged"), "{late:?}");
+    connector.send(JobMark::Ends, &[]).await;
+
+    // Outside a reconcile, a later transaction delays no wait.
+    let mut sweep = SweepRequest {
+        source: source(),
+        session: session(),
+        version: connector.calls,
+        share: 0,
+        confirmed: true,
+        cursor: Vec::new(),
+        incomplete: Vec::new(),
+        job_continues: false,
+    };
+    loop {
+        match site.services.sources.sweep(call(), sweep.clone()).await.expect("a reconcile is open") {
+            SweepAnswer::Swept(swept) if swept.done => break,
+            SweepAnswer::Swept(swept) => sweep.cursor = swept.cursor,
+            other => panic!("{other:?}"),
+        }
+    }
+    assert_eq!(connector.send(JobMark::Continues, &[("2", "doc:a#viewer@user:ann")]).await, Some(1));
+    site.services.sources.wait_for_source(call(), wait).await.expect("the job has only later changes");
+    assert!(site.stored().await.is_empty());
+}
+
+#[tokio::test]
+async fn an_import_is_a_job_only_if_it_exceeds_one_entry() {
+    let site = Site::with(&[]).await;
+    for (document, count, is_job) in
+        [("a", limits::IMPORT_ENTRY_TUPLES, false), ("b", limits::IMPORT_ENTRY_TUPLES + 1, true)]
+    {
+        let tuples = (0..count).map(|user| Tuple::unqualified(key(&format!("doc:{document}#viewer@user:{user}"))));
+        let (before, stream) = (site.node.applied(), futures::stream::iter([Ok(tuples.collect())]));
+        let imported = site.services.tuples.import_tuples(call(), stream).await.expect("valid");
+        assert_eq!((imported.count, site.node.applied().index() > before.index() + 1), (count as u64, is_job));
+    }
 }
 
 #[tokio::test]

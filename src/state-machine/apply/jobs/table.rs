@@ -57,7 +57,7 @@ pub struct Job {
     pub awaits_rows: bool,
     /// Whether a retry of its source's rows has more to apply.
     pub awaits_retry: bool,
-    /// The version up to which its source was complete before the job.
+    /// The version up to which its source is complete without the job; 0 if the job is part of a reconcile.
     pub complete_before: u64,
     /// The number of staged changes.
     pub changes: u64,

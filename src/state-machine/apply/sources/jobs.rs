@@ -15,7 +15,7 @@ use super::super::preconditions;
 use super::change_set::{ChangeSet, metadata_of};
 use super::ownership::SourceTable;
 use super::{ingest, lifecycle, refused};
-use crate::sources::{ChangeSource, Ingest, SourceChange, SourceRefusal, SourceReport};
+use crate::sources::{ChangeSource, Ingest, Phase, SourceChange, SourceRefusal, SourceReport};
 use crate::{JobPart, Outcome};
 
 /// A command about a source.
@@ -91,6 +91,10 @@ pub(in crate::apply) fn apply<B: StateBatch>(
     let mut job = open.unwrap_or_else(new);
     // A source that was replaced counts its versions anew.
     job.complete_before = job.complete_before.min(before.complete_to.0);
+    // The rows that a reconcile removes may have been deleted at any earlier version.
+    if matches!(before.phase, Phase::Sending | Phase::Sweeping) {
+        job.complete_before = 0;
+    }
     if job.is_publishing() && command.may_change_relationships() {
         return Ok(refused(SourceRefusal::UnfinishedJob { job: job.id }));
     }
