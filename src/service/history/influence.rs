@@ -13,7 +13,7 @@ use quorate_core::model::{ObjectId, SubjectFilter, TupleFilter};
 use quorate_core::schema::{AccessEffect, DependencyGraph, Dependent, ReferrerQuery, Schema, TypeMember};
 use quorate_storage::store::{StoreError, TupleReader};
 
-/// The stored rows that one [`InfluenceGraph`] reads at most, and at most for one step.
+/// The stored rows that one [`InfluenceGraph`] reads at most for each kind of [`Walk`], and at most for one step.
 const MAX_ROWS: usize = 200_000;
 const MAX_ROWS_PER_STEP: usize = 10_000;
 
@@ -28,7 +28,7 @@ pub(super) struct Influence {
 }
 
 /// Which stored relationships a walk follows.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Walk {
     All,
     /// In a relation that cannot restrict, only the first. The others could not change `restricts`, so a group that views
@@ -37,13 +37,14 @@ pub(super) enum Walk {
 }
 
 /// Where a walk begins: at one object, or at any.
-type Start = (TypeMember, Option<ObjectId>, Walk);
+type Start = (TypeMember, Option<ObjectId>);
 
 /// A dependency graph that follows stored relationships, and remembers its walks.
 pub(super) struct InfluenceGraph {
     graph: DependencyGraph,
     known: RefCell<HashMap<Start, Rc<Influence>>>,
-    rows_read: Cell<usize>,
+    /// By [`Walk`], so that samples take nothing from the budget of exact walks.
+    rows_read: [Cell<usize>; 2],
 }
 
 impl Deref for InfluenceGraph {
@@ -56,7 +57,7 @@ impl Deref for InfluenceGraph {
 
 impl InfluenceGraph {
     pub(super) fn of(schema: &Schema) -> Self {
-        Self { graph: DependencyGraph::of(schema), known: RefCell::default(), rows_read: Cell::new(0) }
+        Self { graph: DependencyGraph::of(schema), known: RefCell::default(), rows_read: Default::default() }
     }
 
     /// The influence of a member of one object, as the tuples of all `states` together connect it; without an object, by the
@@ -78,15 +79,15 @@ impl InfluenceGraph {
         id: Option<&ObjectId>,
         states: &[&dyn TupleReader],
     ) -> Result<Rc<Influence>, StoreError> {
-        let start = (member.clone(), id.cloned(), walk);
-        if let Some(known) = self.known.borrow().get(&start) {
+        let start = (member.clone(), id.cloned());
+        if let Some(known) = self.known.borrow().get(&start).filter(|it| walk == Walk::Sampled || !it.is_sample) {
             return Ok(Rc::clone(known));
         }
         let mut is_sample = false;
         let nodes = self.graph.dependents(member, id, |query| {
             let relation = || (query.resource_type.clone(), query.relation.clone());
             let only_first = walk == Walk::Sampled && !self.influence(&relation(), None, states)?.restricts;
-            let found = self.referrers(&query, only_first, states)?;
+            let found = self.referrers(&query, walk, only_first, states)?;
             is_sample |= only_first && found.as_ref().is_some_and(|found| !found.is_empty());
             Ok::<_, StoreError>(found)
         })?;
@@ -100,10 +101,11 @@ impl InfluenceGraph {
     fn referrers(
         &self,
         query: &ReferrerQuery<'_>,
+        walk: Walk,
         only_first: bool,
         states: &[&dyn TupleReader],
     ) -> Result<Option<Vec<ObjectId>>, StoreError> {
-        let rows_read = &self.rows_read;
+        let rows_read = &self.rows_read[walk as usize];
         if rows_read.get() >= MAX_ROWS {
             return Ok(None);
         }
@@ -196,7 +198,10 @@ mod tests {
                 let found = graph.walk(walk, &member, Some(&membership.resource.object_id), &[&*tuples]).expect("read");
                 assert_eq!((found.permits, found.restricts), (permits, restricts), "{group}");
                 assert_eq!(found.is_sample, permits && walk == Walk::Sampled, "{group}");
-                assert_eq!(graph.rows_read.get() > 300, permits && walk == Walk::All, "{group}");
+                assert_eq!(graph.rows_read[walk as usize].get() > 300, permits && walk == Walk::All, "{group}");
+                // Only a sample needs a second walk, which has its whole budget.
+                let exact = graph.influence(&member, Some(&membership.resource.object_id), &[&*tuples]).expect("read");
+                assert_eq!((exact.is_sample, Rc::ptr_eq(&exact, &found)), (false, !found.is_sample), "{group}");
             }
         }
     }
