@@ -1,62 +1,99 @@
 //! Chooses the relationships that are sent for a line that is too large. Its row fails, so the nodes store only its restrictions,
 //! beside those earlier ones that can only restrict. What fits into a row is therefore chosen so that no ban is lifted, and new bans
-//! take effect as far as there is room. A row that may lack a ban even so is marked, and keeps its source from being current.
+//! take effect as far as there is room. The row is stored with its [`MissingRelations`].
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashMap};
 
 use prost::Message as _;
 use quorate_convert::to_stored_tuple;
-use quorate_core::model::{TupleKey, limits};
+use quorate_core::model::{Qualifiers, TupleKey, limits};
 use quorate_wire::authzed::v1::Relationship;
 use quorate_wire::quorate::v1 as wire;
+use serde::{Deserialize, Serialize};
 
 use super::line::MAX_LINE_BYTES;
 
-/// The content of a stored row that may lack a restriction of its line.
-pub(super) const LACKS_RESTRICTIONS: &[u8] = b"lacks_restrictions";
+/// So many names fit into the content of a row, however long they are.
+const MAX_NAMED_RELATIONS: usize = 50;
+
+/// The relations in which a stored row lacks relationships of its line. While one of them restricts, the source is not current.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum MissingRelations {
+    /// The line was not read, or has too many relations.
+    Any,
+    /// Types and their relations.
+    Named(BTreeSet<(String, String)>),
+}
+
+impl MissingRelations {
+    pub(super) fn may_restrict(&self, effects: &[wire::RelationEffect]) -> bool {
+        match self {
+            Self::Any => effects.iter().any(|effect| effect.restricts),
+            Self::Named(all) => all.iter().any(|(object_type, relation)| effect_of(effects, object_type, relation).1),
+        }
+    }
+}
 
 /// Why a relationship is sent, most urgent first.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Urgency {
     /// A stored restriction that can also grant, such as the membership in a banned group. Unless it is sent, the nodes remove it.
     WouldBeLifted,
+    /// Also a stored one with another expiration or caveat.
     NewRestriction,
-    Other,
+    /// The nodes keep it anyway.
+    StoredRestriction,
+    /// The nodes drop it anyway.
+    Grant,
 }
 
-/// Shortens a failed row to what the cluster takes. `stored` is what the row gives now. Returns whether a restriction is left out.
-pub(super) fn shorten(row: &mut wire::RowFails, stored: &[Relationship], effects: &[wire::RelationEffect]) -> bool {
-    let key_of = |relationship: &Relationship| to_stored_tuple(relationship.clone()).ok().map(|tuple| tuple.key);
-    let stored: HashSet<TupleKey> = stored.iter().filter_map(key_of).collect();
+/// Whether a relation grants, and whether it restricts. A relation whose effect was not reported may be a ban.
+fn effect_of(effects: &[wire::RelationEffect], object_type: &str, relation: &str) -> (bool, bool) {
+    let is_its = |effect: &&wire::RelationEffect| {
+        effect.relation.as_ref().is_some_and(|it| it.object_type == object_type && it.relation == relation)
+    };
+    effects.iter().find(is_its).map_or((true, true), |it| (it.grants, it.restricts))
+}
+
+/// Shortens a failed row to what the cluster takes. `stored` is what the row gives now.
+pub(super) fn shorten(
+    row: &mut wire::RowFails,
+    stored: &[Relationship],
+    effects: &[wire::RelationEffect],
+) -> MissingRelations {
+    let tuple_of = |relationship: &Relationship| to_stored_tuple(relationship.clone()).ok();
+    let stored: HashMap<TupleKey, Qualifiers> =
+        stored.iter().filter_map(tuple_of).map(|tuple| (tuple.key, tuple.qualifiers)).collect();
     let urgency = |relationship: &Relationship| {
-        let Some(key) = key_of(relationship) else { return Urgency::Other };
-        let is_its = |effect: &&wire::RelationEffect| {
-            let relation = effect.relation.as_ref();
-            relation.is_some_and(|it| {
-                it.object_type == key.resource.object_type.as_str() && it.relation == key.relation.as_str()
-            })
-        };
-        // A relation whose effect was not reported may be a ban.
-        let (grants, restricts) = effects.iter().find(is_its).map_or((true, true), |it| (it.grants, it.restricts));
-        match (restricts, stored.contains(&key)) {
-            (true, true) if grants => Urgency::WouldBeLifted,
-            (true, false) => Urgency::NewRestriction,
-            (true, true) | (false, _) => Urgency::Other,
+        let Some(tuple) = tuple_of(relationship) else { return Urgency::Grant };
+        let (grants, restricts) =
+            effect_of(effects, tuple.key.resource.object_type.as_str(), tuple.key.relation.as_str());
+        match stored.get(&tuple.key) {
+            _ if !restricts => Urgency::Grant,
+            Some(_) if grants => Urgency::WouldBeLifted,
+            Some(qualifiers) if *qualifiers == tuple.qualifiers => Urgency::StoredRestriction,
+            Some(_) | None => Urgency::NewRestriction,
         }
     };
     let certain = std::mem::take(&mut row.relationships).into_iter().map(|it| (it, true));
-    let mut all: Vec<_> = certain.chain(std::mem::take(&mut row.uncertain).into_iter().map(|it| (it, false))).collect();
-    all.sort_by_cached_key(|(relationship, _)| urgency(relationship));
-    let (mut bytes, mut lacks_restriction) = (0, false);
-    for (position, (relationship, is_certain)) in all.into_iter().enumerate() {
+    let all = certain.chain(std::mem::take(&mut row.uncertain).into_iter().map(|it| (it, false)));
+    let mut all: Vec<_> = all.map(|(it, is_certain)| (urgency(&it), it, is_certain)).collect();
+    all.sort_by_key(|(urgency, ..)| *urgency);
+    let (mut bytes, mut missing) = (0, BTreeSet::new());
+    for (position, (urgency, relationship, is_certain)) in all.into_iter().enumerate() {
         let length = relationship.encoded_len();
-        if position < limits::RELATIONSHIPS_PER_ROW && bytes + length <= 2 * MAX_LINE_BYTES {
+        let fits = position < limits::RELATIONSHIPS_PER_ROW && bytes + length <= 2 * MAX_LINE_BYTES;
+        // A later schema can turn a grant into a ban.
+        if urgency == Urgency::Grant || (!fits && urgency != Urgency::StoredRestriction) {
+            let object_type = relationship.resource.as_ref().map(|it| it.object_type.clone());
+            missing.insert((object_type.unwrap_or_default(), relationship.relation.clone()));
+        }
+        if fits {
             bytes += length;
             let list = if is_certain { &mut row.relationships } else { &mut row.uncertain };
             list.push(relationship);
-        } else {
-            lacks_restriction = lacks_restriction || urgency(&relationship) != Urgency::Other;
         }
     }
-    lacks_restriction
+    if missing.len() > MAX_NAMED_RELATIONS { MissingRelations::Any } else { MissingRelations::Named(missing) }
 }

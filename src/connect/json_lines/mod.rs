@@ -9,6 +9,7 @@ mod large_line;
 mod line;
 mod reader;
 mod rewrite_detection;
+mod shortened_rows;
 #[cfg(test)]
 mod tests;
 
@@ -17,12 +18,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use large_line::LACKS_RESTRICTIONS;
 use line::LineChange;
 use quorate_core::model::Tuple;
-use quorate_wire::quorate::v1::{self as wire, row_change};
+use quorate_wire::quorate::v1 as wire;
 use reader::{Line, LineReader, LineText};
 use serde::Serialize;
+use shortened_rows::ShortenedRows;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster_api::ConnectorApi;
@@ -110,7 +111,7 @@ impl Connector for JsonLinesConnector {
             registration.open(cluster, &self.claim, mapping, "lines".to_owned(), &mut progress.has_opened).await?;
         lease.listener = Some(listener);
         let position = Position { epoch: lease.epoch(), call: 0, line: 0 };
-        let mut session = Session { job: self, lease, listener, position, incomplete_row: None };
+        let mut session = Session { job: self, lease, listener, position, shortened: ShortenedRows::default() };
         // An invalid line stays invalid, so it ends the run, whatever was read before.
         let ended = session.run(&opened, stop).await;
         let parked = session.lease.counts().parked;
@@ -141,8 +142,7 @@ struct Session<'j, 'c, C> {
     lease: SourceLease<'c, C>,
     listener: EventListener<'j>,
     position: Position,
-    /// The key of a stored row that may lack restrictions. While there is one, the source is not current.
-    incomplete_row: Option<String>,
+    shortened: ShortenedRows,
 }
 
 impl<C: ConnectorApi> Session<'_, '_, C> {
@@ -163,10 +163,11 @@ impl<C: ConnectorApi> Session<'_, '_, C> {
             // An earlier run has stored all rows, and died before their publication.
             self.store(Vec::new()).await?;
         }
-        if self.lease.counts().dead + self.lease.counts().retries > 0 {
-            self.find_incomplete_row().await?;
-        }
+        self.read_shortened_rows().await?;
         loop {
+            if self.shortened.is_poll_due() {
+                self.find_incomplete_row().await?;
+            }
             let since = Instant::now();
             let lines = tokio::select! {
                 // After a stop during the sweep, no line may end its job.
@@ -188,7 +189,7 @@ impl<C: ConnectorApi> Session<'_, '_, C> {
                 Some((changes, lines)) => {
                     self.store_lines(changes, &lines).await?;
                     if self.lease.is_report_due()
-                        && self.incomplete_row.is_none()
+                        && self.shortened.has_all_restrictions()
                         && let Ok(Some(at)) = reader.current_at(None).await
                     {
                         self.lease.report_current(at, false).await?;
@@ -203,12 +204,12 @@ impl<C: ConnectorApi> Session<'_, '_, C> {
         }
         if self.job.is_full {
             self.sweep(stop).await?;
-            if self.incomplete_row.is_some() {
-                self.find_incomplete_row().await?;
-            }
+            self.read_shortened_rows().await?;
         }
         match reader.current_at(None).await {
-            Ok(Some(at)) if !stop.is_cancelled() && self.incomplete_row.is_none() => self.lease.report_last(at).await,
+            Ok(Some(at)) if !stop.is_cancelled() && self.shortened.has_all_restrictions() => {
+                self.lease.report_last(at).await
+            }
             Ok(_) | Err(_) => Ok(()),
         }
     }
@@ -222,7 +223,7 @@ impl<C: ConnectorApi> Session<'_, '_, C> {
                 (self.listener)(ConnectorEvent::Note(trouble.clone()));
                 return self.lease.wait_for(trouble).await;
             }
-            Ok(Some(at)) if self.incomplete_row.is_none() => self.lease.report_current(at, false).await?,
+            Ok(Some(at)) if self.shortened.has_all_restrictions() => self.lease.report_current(at, false).await?,
             Ok(_) | Err(_) => {}
         }
         if is_heartbeat_due { self.store(Vec::new()).await } else { Ok(()) }
@@ -243,9 +244,7 @@ impl<C: ConnectorApi> Session<'_, '_, C> {
 
     async fn store_lines(&mut self, mut rows: Vec<LineChange>, lines: &[Line]) -> Result<(), ConnectorError> {
         self.shorten_large_rows(&mut rows).await?;
-        let concerns_incomplete_row = rows.iter().any(|LineChange { change, .. }| {
-            change.content == LACKS_RESTRICTIONS || self.incomplete_row.as_ref() == Some(&change.key)
-        });
+        let changes_shortened_rows = rows.iter().any(|row| self.shortened.is_changed_by(row));
         let mut calls = calls(rows.into_iter().map(|row| row.change).collect());
         let last = calls.pop().unwrap_or_default();
         for call in calls {
@@ -254,58 +253,7 @@ impl<C: ConnectorApi> Session<'_, '_, C> {
         self.position.line = lines.last().map_or(self.position.line, |line| line.number);
         self.store(last).await?;
         (self.listener)(ConnectorEvent::Stored { position: self.position.text(), rows: lines.len(), behind: 0 });
-        if concerns_incomplete_row { self.find_incomplete_row().await } else { Ok(()) }
-    }
-
-    /// Looks among the stored rows, since a line may be outdated, and a rotated file lacks the earlier lines.
-    async fn find_incomplete_row(&mut self) -> Result<(), ConnectorError> {
-        let mut request = wire::ReadSourceRowsRequest { only_unapplied: true, ..Default::default() };
-        let found = loop {
-            let page = self.lease.rows(request.clone()).await?;
-            let found = page.rows.into_iter().find(|row| row.content == LACKS_RESTRICTIONS);
-            if found.is_some() || page.cursor.is_empty() {
-                break found.map(|row| row.key);
-            }
-            request.cursor = page.cursor;
-            self.lease.keep().await?;
-        };
-        if found == self.incomplete_row {
-            return Ok(());
-        }
-        self.incomplete_row = found;
-        let progress = self.progress();
-        if !progress.trouble.is_empty() {
-            (self.listener)(ConnectorEvent::Note(progress.trouble));
-        }
-        self.store_as(Vec::new(), wire::JobMark::Unspecified).await
-    }
-
-    fn progress(&self) -> wire::SourceProgress {
-        let trouble = self.incomplete_row.as_ref().map(|key| {
-            format!("the row {key:.40} is too large, and may lack bans; the source is silent until that row is divided")
-        });
-        let (position, trouble) = (self.position.text(), trouble.unwrap_or_default());
-        wire::SourceProgress { position, trouble, ..wire::SourceProgress::default() }
-    }
-
-    async fn shorten_large_rows(&mut self, rows: &mut [LineChange]) -> Result<(), ConnectorError> {
-        if !rows.iter().any(|row| row.is_too_large) {
-            return Ok(());
-        }
-        let effects = self.lease.current_effects().await?;
-        for LineChange { change, is_unread, .. } in rows.iter_mut().filter(|row| row.is_too_large) {
-            let Some(row_change::Change::Fails(fails)) = &mut change.change else { continue };
-            let (table, keys) = (TABLE.to_owned(), vec![change.key.clone()]);
-            let stored =
-                self.lease.rows(wire::ReadSourceRowsRequest { table, keys, limit: 1, ..Default::default() }).await?;
-            let stored = stored.rows.into_iter().next().map(|row| row.relationships).unwrap_or_default();
-            let may_hide_restrictions = *is_unread && effects.iter().any(|effect| effect.restricts);
-            if large_line::shorten(fails, &stored, &effects) || may_hide_restrictions {
-                change.content = LACKS_RESTRICTIONS.to_vec();
-            }
-            (self.listener)(ConnectorEvent::Note(format!("the row {:.40} fails: {}", change.key, fails.reason)));
-        }
-        Ok(())
+        if changes_shortened_rows { self.read_shortened_rows().await } else { Ok(()) }
     }
 
     async fn store(&mut self, changes: Vec<wire::RowChange>) -> Result<(), ConnectorError> {
@@ -314,7 +262,8 @@ impl<C: ConnectorApi> Session<'_, '_, C> {
 
     async fn store_as(&mut self, changes: Vec<wire::RowChange>, job: wire::JobMark) -> Result<(), ConnectorError> {
         self.position.call += u64::from(!changes.is_empty());
-        let progress = self.progress();
+        let (position, trouble) = (self.position.text(), self.shortened.trouble());
+        let progress = wire::SourceProgress { position, trouble, ..wire::SourceProgress::default() };
         let mark = PositionUpdate { position: self.position.to_bytes(), progress, job, ..PositionUpdate::default() };
         self.lease.store(changes, mark).await.map(drop)
     }

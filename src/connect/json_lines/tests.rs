@@ -4,6 +4,8 @@
 use std::io::Write as _;
 
 use quorate_core::model::{ObjectRef, RelationName, SubjectRef, TupleKey};
+use quorate_wire::authzed::v1::{ObjectReference, Relationship, SubjectReference};
+use quorate_wire::quorate::v1::row_change;
 
 use super::reader::MAX_WHOLE_LINE_BYTES;
 use super::*;
@@ -148,4 +150,35 @@ fn a_changed_mapping_or_an_unfinished_reload_means_that_rows_are_missing() {
     assert!(lacks(Phase::Due, Some(Reason::MappingChanged), 5));
     assert!(lacks(Phase::Sending, None, 5), "a run with all rows ended early");
     assert!(lacks(Phase::Sending, Some(Reason::New), 5), "even if it was the first");
+}
+
+#[test]
+fn a_renewed_ban_goes_before_the_grants_of_a_large_line() {
+    let relationship = |relation: &str, user: usize, expires_s: i64| Relationship {
+        resource: Some(ObjectReference { object_type: "doc".to_owned(), object_id: "a".to_owned() }),
+        relation: relation.to_owned(),
+        subject: Some(SubjectReference {
+            object: Some(ObjectReference { object_type: "user".to_owned(), object_id: user.to_string() }),
+            ..SubjectReference::default()
+        }),
+        optional_expires_at: Some(prost_types::Timestamp { seconds: expires_s, nanos: 0 }),
+        ..Relationship::default()
+    };
+    let effect = |relation: &str, restricts: bool| wire::RelationEffect {
+        relation: Some(wire::SourceRelation { object_type: "doc".to_owned(), relation: relation.to_owned() }),
+        grants: !restricts,
+        restricts,
+    };
+    let effects = [effect("viewer", false), effect("banned", true)];
+    let stored: Vec<_> = (0..1_001).map(|user| relationship("banned", user, 1_000)).collect();
+    // Of the 1,001 stored bans, none, one or all are renewed.
+    for (renewed, lacks_bans) in [(0, false), (1, false), (1_001, true)] {
+        let grants = (0..1_000).map(|user| relationship("viewer", user, 1_000));
+        let bans =
+            (0..1_001).map(|user| relationship("banned", user, if user + renewed > 1_000 { 2_000 } else { 1_000 }));
+        let mut row = wire::RowFails { relationships: grants.chain(bans).collect(), ..wire::RowFails::default() };
+        let missing = large_line::shorten(&mut row, &stored, &effects);
+        assert_eq!(missing.may_restrict(&effects), lacks_bans, "{renewed}");
+        assert_eq!(row.relationships.contains(&relationship("banned", 1_000, 2_000)), renewed == 1, "{renewed}");
+    }
 }

@@ -115,6 +115,7 @@ async fn a_row_whose_bans_do_not_fit_is_silence_also_after_a_rotation() {
     let file = site.path("rows.jsonl");
     site.write(&line("1", 1, &[ADA]));
     site.append(&line("grants", 1, &of_users("doc:b#viewer", 1_001)));
+    site.sources(&["register", &site.path("hr.toml")]).await;
     let mut connector = site.follow(&site.narrow_key, &file, Some("5s"));
     site.await_log("the row grants fails").await;
     site.stays_current().await;
@@ -134,6 +135,22 @@ async fn a_row_whose_bans_do_not_fit_is_silence_also_after_a_rotation() {
     site.write(&[line("bans", 2, &bans[..1_000]), line("more bans", 1, &bans[1_000..])].concat());
     let _connector = site.follow(&site.narrow_key, &file, Some("5s"));
     site.await_ada(Some(false)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_row_is_silence_once_a_schema_turns_its_grants_into_bans() {
+    let site = Site::new(RELATIONS).await;
+    let client = site.cluster.client(0);
+    client.write_schema(&SCHEMA.replace("viewer - banned", "viewer")).await.expect("valid");
+    let mut listed = of_users("doc:a#banned", 1_000);
+    listed.insert(0, "doc:a#banned@user:ada".to_owned());
+    site.write(&[line("1", 1, &[ADA]), line("list", 1, &listed)].concat());
+    let _connector = site.follow(KEY, &site.path("rows.jsonl"), Some("5s"));
+    site.await_ada(Some(true)).await;
+
+    client.write_schema(SCHEMA).await.expect("valid");
+    site.await_log("the row list is too large, and may lack bans").await;
+    site.await_ada(None).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
