@@ -5,13 +5,10 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use quorate_consistency::Requirement;
-use quorate_core::model::{Error, ErrorCode, RowName, SourceName, Tuple, limits};
+use quorate_core::model::{Error, ErrorCode, RowName, SourceName, limits};
 
-use super::{Row, RowState, SourceService, SourceState};
+use super::{Row, SourceService, SourceState};
 use crate::Call;
-
-/// A page ends with the row that reaches this size, well below the 16 MiB that clients accept.
-const PAGE_BYTES: usize = 8 << 20;
 
 /// A request for rows of a source.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -60,9 +57,9 @@ impl SourceService {
                 let (rows, more) = if !request.named.is_empty() {
                     (named(source_rows, &request.named)?, false)
                 } else if request.only_unapplied {
-                    within_page_size(unapplied(source_rows, &request)?)
+                    unapplied(source_rows, &request)?
                 } else {
-                    within_page_size(all(source_rows, &request)?)
+                    all(source_rows, &request)?
                 };
                 Ok(RowPage { rows, more, position, confirmed, max_silence_ms })
             };
@@ -71,19 +68,6 @@ impl SourceService {
             Ok(page)
         })
     }
-}
-
-/// Cuts the rows at [`PAGE_BYTES`]. The flag says whether more rows follow.
-fn within_page_size((mut rows, more): (Vec<(RowName, Row)>, bool)) -> (Vec<(RowName, Row)>, bool) {
-    let (count, mut bytes) = (rows.len(), 0);
-    rows.retain(|(name, row)| {
-        let fits = bytes < PAGE_BYTES;
-        let shown = if let RowState::Unaccepted { tuples, .. } = &row.state { tuples } else { row.state.given() };
-        bytes += name.as_str().len() + row.content.len() + shown.iter().map(Tuple::text_bytes).sum::<usize>();
-        fits
-    });
-    let more = more || rows.len() < count;
-    (rows, more)
 }
 
 fn named(source_rows: quorate_state_machine::SourceRows<'_>, names: &[RowName]) -> Result<Vec<(RowName, Row)>, Error> {

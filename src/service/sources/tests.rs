@@ -387,30 +387,6 @@ impl KeyValues for CountedReads<'_> {
 }
 
 #[tokio::test]
-async fn a_page_of_large_rows_ends_early_and_the_next_one_continues() {
-    const ROWS: u64 = 600;
-    let (_node, services) = TestNode::start();
-    services.schemas.write_schema(call(), SCHEMA.replace("member: user", "member: group")).await.expect("valid");
-    let epoch = begun(&services).await;
-    for part in 0..ROWS / 100 {
-        let large = |number| RowChange {
-            content: vec![b'x'; 16_000],
-            ..row(&format!("{part}{number:02}"), 1, &["group:g#member@user:x"])
-        };
-        let (from, to) = (part.to_string(), (part + 1).to_string());
-        let request = rows(epoch, from.as_bytes(), to.as_bytes(), (0..100).map(large).collect());
-        stored(services.sources.ingest(call(), request).await.expect("in order"));
-    }
-    for only_unapplied in [true, false] {
-        let read = ReadRows { source: source(), only_unapplied, table: None, named: vec![], after: None, limit: 1_000 };
-        let first = services.sources.read_source_rows(call(), read.clone()).await.expect("readable");
-        let after = first.rows.last().map(|(name, _)| name.clone());
-        let second = services.sources.read_source_rows(call(), ReadRows { after, ..read }).await.expect("readable");
-        assert_eq!((first.more, second.more, (first.rows.len() + second.rows.len()) as u64), (true, false, ROWS));
-    }
-}
-
-#[tokio::test]
 async fn a_page_of_unapplied_rows_reads_only_its_own_rows() {
     const LIMIT: usize = 10;
     let (node, services) = TestNode::start();

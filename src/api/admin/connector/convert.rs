@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use prost::Message as _;
 use prost_types::Timestamp;
 use quorate_convert::{from_timestamp, from_tuple, to_tuple};
 use quorate_core::caveat::ValueType;
@@ -24,6 +25,8 @@ use super::super::jobs::from_job;
 /// The default and maximum number of rows in one answer.
 const PAGE: usize = 1_000;
 const LARGEST_PAGE: usize = 10_000;
+/// A page ends with the row that reaches this size, well below the 16 MiB that clients accept.
+const PAGE_BYTES: usize = 8 << 20;
 
 fn invalid(message: impl Into<String>) -> Error {
     Error::new(ErrorCode::InvalidArgument, message)
@@ -418,14 +421,25 @@ pub(super) fn to_read(source: SourceName, request: wire::ReadSourceRowsRequest) 
     Ok(ReadRows { source, only_unapplied, table, named, after, limit })
 }
 
-pub(super) fn from_page(page: RowPage) -> wire::ReadSourceRowsResponse {
-    let RowPage { rows, more, position, confirmed, max_silence_ms } = page;
-    let last = rows.last().filter(|_| more).map(|(name, _)| name.as_str().as_bytes().to_vec());
-    let rows = rows.into_iter().map(|(name, row)| from_row(name, row)).collect();
-    wire::ReadSourceRowsResponse { rows, cursor: last.unwrap_or_default(), position, confirmed, max_silence_ms }
+/// Rows that were requested by their keys have no cursor, so their page stays whole.
+pub(super) fn from_page(page: RowPage, is_by_keys: bool) -> wire::ReadSourceRowsResponse {
+    let RowPage { rows: found, mut more, position, confirmed, max_silence_ms } = page;
+    let (mut rows, mut bytes, mut last) = (Vec::with_capacity(found.len()), 0, None);
+    for (name, row) in found {
+        if bytes >= PAGE_BYTES && !is_by_keys {
+            more = true;
+            break;
+        }
+        let row = from_row(&name, row);
+        bytes += row.encoded_len();
+        rows.push(row);
+        last = Some(name);
+    }
+    let cursor = last.filter(|_| more).map(|name| name.as_str().as_bytes().to_vec()).unwrap_or_default();
+    wire::ReadSourceRowsResponse { rows, cursor, position, confirmed, max_silence_ms }
 }
 
-fn from_row(name: RowName, row: Row) -> wire::SourceRow {
+fn from_row(name: &RowName, row: Row) -> wire::SourceRow {
     let Row { round: _, version, state, content } = row;
     let (shown, tuples, why) = match state {
         RowState::Applied(tuples) => (wire::RowState::Applied, tuples, None),
@@ -448,5 +462,26 @@ fn from_row(name: RowName, row: Row) -> wire::SourceRow {
         since,
         relationships: tuples.iter().map(from_tuple).collect(),
         content,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_of_large_rows_ends_early_with_the_cursor_of_its_last_row() {
+        let row = |number: usize| {
+            let (version, state) = (RowVersion { number: 1, part: 0 }, RowState::Applied(Vec::new()));
+            let name = RowName::new("t", &format!("{number:04}")).expect("valid");
+            (name, Row { round: 0, version, state, content: vec![b'x'; 16 << 10] })
+        };
+        for (count, is_by_keys, expected) in [(500, false, 500), (1_000, false, 512), (1_000, true, 1_000)] {
+            let rows = (0..count).map(row).collect();
+            let found = RowPage { rows, more: false, position: Vec::new(), confirmed: false, max_silence_ms: 0 };
+            let page = from_page(found, is_by_keys);
+            let cursor = if expected < count { row(expected - 1).0.as_str().as_bytes().to_vec() } else { Vec::new() };
+            assert_eq!((page.rows.len(), page.cursor), (expected, cursor));
+        }
     }
 }

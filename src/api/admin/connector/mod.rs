@@ -263,8 +263,9 @@ impl ConnectorService for Connectors {
     ) -> Result<Response<wire::ReadSourceRowsResponse>, Status> {
         let (call, source) = self.reach(&request, &request.get_ref().source).await?;
         let read = convert::to_read(source, request.into_inner()).map_err(to_status)?;
+        let is_by_keys = !read.named.is_empty();
         let page = self.services.sources.read_source_rows(call, read).await.map_err(to_status)?;
-        Ok(Response::new(convert::from_page(page)))
+        Ok(Response::new(convert::from_page(page, is_by_keys)))
     }
 
     async fn retry_rows(
