@@ -27,11 +27,13 @@ pub(super) enum MissingRelations {
 }
 
 impl MissingRelations {
+    /// `effects` lack the relations that no schema has, and are empty if the node could not find them.
     pub(super) fn may_restrict(&self, effects: &[wire::RelationEffect]) -> bool {
-        match self {
-            Self::Any => effects.iter().any(|effect| effect.restricts),
-            Self::Named(all) => all.iter().any(|(object_type, relation)| effect_of(effects, object_type, relation).1),
-        }
+        let is_missing = |relation: &wire::SourceRelation| match self {
+            Self::Any => true,
+            Self::Named(all) => all.contains(&(relation.object_type.clone(), relation.relation.clone())),
+        };
+        effects.is_empty() || effects.iter().any(|it| it.restricts && it.relation.as_ref().is_none_or(is_missing))
     }
 }
 

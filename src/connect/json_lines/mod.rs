@@ -164,7 +164,12 @@ impl<C: ConnectorApi> Session<'_, '_, C> {
             self.store(Vec::new()).await?;
         }
         self.read_shortened_rows().await?;
+        let mut retries = self.lease.counts().retries;
         loop {
+            // Somebody has run `sources retry`, and only the file has the lines of those rows.
+            if std::mem::replace(&mut retries, self.lease.counts().retries) < retries {
+                reader.rewind().await;
+            }
             if self.shortened.is_poll_due() {
                 self.find_incomplete_row().await?;
             }
@@ -244,7 +249,7 @@ impl<C: ConnectorApi> Session<'_, '_, C> {
 
     async fn store_lines(&mut self, mut rows: Vec<LineChange>, lines: &[Line]) -> Result<(), ConnectorError> {
         self.shorten_large_rows(&mut rows).await?;
-        let changes_shortened_rows = rows.iter().any(|row| self.shortened.is_changed_by(row));
+        let shortened_keys = self.shortened.keys_among(&rows);
         let mut calls = calls(rows.into_iter().map(|row| row.change).collect());
         let last = calls.pop().unwrap_or_default();
         for call in calls {
@@ -253,7 +258,7 @@ impl<C: ConnectorApi> Session<'_, '_, C> {
         self.position.line = lines.last().map_or(self.position.line, |line| line.number);
         self.store(last).await?;
         (self.listener)(ConnectorEvent::Stored { position: self.position.text(), rows: lines.len(), behind: 0 });
-        if changes_shortened_rows { self.read_shortened_rows().await } else { Ok(()) }
+        self.update_shortened_rows(&shortened_keys).await
     }
 
     async fn store(&mut self, changes: Vec<wire::RowChange>) -> Result<(), ConnectorError> {

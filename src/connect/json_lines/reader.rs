@@ -106,6 +106,16 @@ impl LineReader {
         Ok(Self::new(Box::new(file), follows, followed))
     }
 
+    /// Begins the followed file again, unless it was rotated: its unread lines must not be lost.
+    pub(super) async fn rewind(&mut self) {
+        if let Some(followed) = &self.followed
+            && let Ok(again) = Self::open_file(&followed.path, true).await
+            && again.followed.as_ref().is_some_and(|it| it.id == followed.id)
+        {
+            *self = again;
+        }
+    }
+
     /// Whether the followed file was overwritten, so that its lines were read from the wrong offset.
     pub(super) async fn is_overwritten(&self) -> bool {
         let Some(followed) = &self.followed else { return false };

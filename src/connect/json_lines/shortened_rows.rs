@@ -28,9 +28,15 @@ impl ShortenedRows {
         self.incomplete.is_none()
     }
 
-    /// Whether storing `row` can change the shortened rows.
-    pub(super) fn is_changed_by(&self, row: &LineChange) -> bool {
-        row.is_too_large || self.by_key.contains_key(&row.change.key)
+    /// The keys of those `rows` that are shortened, or replace a shortened row.
+    pub(super) fn keys_among(&self, rows: &[LineChange]) -> Vec<String> {
+        let concerned = rows.iter().filter(|row| row.is_too_large || self.by_key.contains_key(&row.change.key));
+        concerned.map(|row| row.change.key.clone()).collect()
+    }
+
+    fn add(&mut self, stored: impl IntoIterator<Item = wire::SourceRow>) {
+        let missing = |row: wire::SourceRow| Some((row.key, serde_json::from_slice(&row.content).ok()?));
+        self.by_key.extend(stored.into_iter().filter_map(missing));
     }
 
     pub(super) fn is_poll_due(&self) -> bool {
@@ -54,10 +60,7 @@ impl<C: ConnectorApi> Session<'_, '_, C> {
         let effects = self.lease.current_effects().await?;
         for LineChange { change, is_unread, .. } in rows.iter_mut().filter(|row| row.is_too_large) {
             let Some(row_change::Change::Fails(fails)) = &mut change.change else { continue };
-            let (table, keys) = (TABLE.to_owned(), vec![change.key.clone()]);
-            let stored =
-                self.lease.rows(wire::ReadSourceRowsRequest { table, keys, limit: 1, ..Default::default() }).await?;
-            let stored = stored.rows.into_iter().next().map(|row| row.relationships).unwrap_or_default();
+            let stored = self.stored_row(&change.key).await?.map(|row| row.relationships).unwrap_or_default();
             let missing = shorten(fails, &stored, &effects);
             let missing = if *is_unread { MissingRelations::Any } else { missing };
             change.content = serde_json::to_vec(&missing).expect("names are always JSON");
@@ -66,14 +69,29 @@ impl<C: ConnectorApi> Session<'_, '_, C> {
         Ok(())
     }
 
-    /// Reads the shortened rows from the cluster, since a line may be outdated, and a rotated file lacks the earlier lines.
+    async fn stored_row(&self, key: &str) -> Result<Option<wire::SourceRow>, ConnectorError> {
+        let (table, keys) = (TABLE.to_owned(), vec![key.to_owned()]);
+        let request = wire::ReadSourceRowsRequest { table, keys, limit: 1, ..Default::default() };
+        Ok(self.lease.rows(request).await?.rows.pop())
+    }
+
+    /// Reads back the rows that were just sent, since the cluster ignores an outdated line.
+    pub(super) async fn update_shortened_rows(&mut self, keys: &[String]) -> Result<(), ConnectorError> {
+        for key in keys {
+            let stored = self.stored_row(key).await?;
+            self.shortened.by_key.remove(key);
+            self.shortened.add(stored);
+        }
+        if keys.is_empty() { Ok(()) } else { self.find_incomplete_row().await }
+    }
+
+    /// Reads all shortened rows from the cluster, since a rotated file lacks the earlier lines.
     pub(super) async fn read_shortened_rows(&mut self) -> Result<(), ConnectorError> {
         self.shortened.by_key.clear();
         let mut request = wire::ReadSourceRowsRequest { only_unapplied: true, ..Default::default() };
         while self.lease.counts().dead + self.lease.counts().retries > 0 {
             let page = self.lease.rows(request.clone()).await?;
-            let missing = |row: wire::SourceRow| Some((row.key, serde_json::from_slice(&row.content).ok()?));
-            self.shortened.by_key.extend(page.rows.into_iter().filter_map(missing));
+            self.shortened.add(page.rows);
             if page.cursor.is_empty() {
                 break;
             }

@@ -179,6 +179,8 @@ fn a_renewed_ban_goes_before_the_grants_of_a_large_line() {
         let mut row = wire::RowFails { relationships: grants.chain(bans).collect(), ..wire::RowFails::default() };
         let missing = large_line::shorten(&mut row, &stored, &effects);
         assert_eq!(missing.may_restrict(&effects), lacks_bans, "{renewed}");
+        assert_eq!(missing.may_restrict(&effects[1..]), lacks_bans, "a schema without viewers");
+        assert!(missing.may_restrict(&[]), "unknown effects");
         assert_eq!(row.relationships.contains(&relationship("banned", 1_000, 2_000)), renewed == 1, "{renewed}");
     }
 }

@@ -245,6 +245,21 @@ async fn a_line_that_is_too_large_fails_alone_and_keeps_its_bans() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_retry_writes_the_bans_that_a_new_schema_finds_in_a_failed_line() {
+    let site = Site::new(RELATIONS).await;
+    site.cluster.client(0).write_schema(&SCHEMA.replace("viewer - banned", "viewer")).await.expect("valid");
+    site.write(&line("list", 1, &["doc:a#banned@user:ada", "doc:a#banned@user:j.smith"]));
+    site.append(&line("ada", 1, &["doc:a#viewer@user:ada"]));
+    let _connector = site.follow_file();
+    site.await_view("ada", true).await;
+
+    site.cluster.client(0).write_schema(SCHEMA).await.expect("valid");
+    let retried = run_at(&site.cluster, 0, &["connect", "sources", "retry", "hr"]).await;
+    assert_eq!(retried.code, Some(0), "{retried:?}");
+    site.await_view("ada", false).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_export_with_the_same_beginning_is_read_whole() {
     let site = Site::new(RELATIONS).await;
     // The first `revoked` rows from `u20` on have gone to other users. The length stays the same.
