@@ -13,6 +13,7 @@ use crate::row_relationships::relationships_of;
 /// An object type, and one of its relations.
 pub(crate) type Relation = (String, String);
 
+#[derive(Default)]
 pub(crate) struct RelationEffects {
     reported: BTreeMap<Relation, AccessEffect>,
     /// By table: the relations that its rows write, and the relations whose ids are looked up in it.
@@ -22,7 +23,7 @@ pub(crate) struct RelationEffects {
 
 impl RelationEffects {
     pub(crate) fn new(mapping: &Mapping, effects: &[wire::RelationEffect]) -> Self {
-        let mut all = Self { reported: BTreeMap::new(), written: BTreeMap::new(), looked_up: BTreeMap::new() };
+        let mut all = Self::default();
         all.update(effects);
         for table in mapping.tables() {
             for (object_type, relation, looked_up) in table.targets() {
@@ -46,7 +47,7 @@ impl RelationEffects {
     }
 
     /// A relation whose effect was not reported may be a ban.
-    fn of(&self, relation: &Relation) -> AccessEffect {
+    pub(crate) fn of(&self, relation: &Relation) -> AccessEffect {
         self.reported.get(relation).copied().unwrap_or(AccessEffect { grants: true, restricts: true })
     }
 
@@ -118,6 +119,6 @@ impl RelationEffects {
     }
 }
 
-fn relation_of(relationship: &Relationship) -> Option<Relation> {
+pub(crate) fn relation_of(relationship: &Relationship) -> Option<Relation> {
     Some((relationship.resource.as_ref()?.object_type.clone(), relationship.relation.clone()))
 }

@@ -7,11 +7,13 @@ use std::collections::{BTreeSet, HashMap};
 use prost::Message as _;
 use quorate_convert::to_stored_tuple;
 use quorate_core::model::{Qualifiers, TupleKey, limits};
+use quorate_core::schema::AccessEffect;
 use quorate_wire::authzed::v1::Relationship;
 use quorate_wire::quorate::v1 as wire;
 use serde::{Deserialize, Serialize};
 
 use super::line::MAX_LINE_BYTES;
+use crate::relation_effects::{Relation, RelationEffects, relation_of};
 
 /// So many names fit into the content of a row, however long they are.
 const MAX_NAMED_RELATIONS: usize = 50;
@@ -22,8 +24,7 @@ const MAX_NAMED_RELATIONS: usize = 50;
 pub(super) enum MissingRelations {
     /// The line was not read, or has too many relations.
     Any,
-    /// Types and their relations.
-    Named(BTreeSet<(String, String)>),
+    Named(BTreeSet<Relation>),
 }
 
 impl MissingRelations {
@@ -44,33 +45,26 @@ enum Urgency {
     WouldBeLifted,
     /// Also a stored one with another expiration or caveat.
     NewRestriction,
-    /// The nodes keep it anyway.
+    /// The nodes keep such a restriction even if it is not sent.
     StoredRestriction,
-    /// The nodes drop it anyway.
+    /// The nodes store no grant of a failed row.
     Grant,
-}
-
-/// Whether a relation grants, and whether it restricts. A relation whose effect was not reported may be a ban.
-fn effect_of(effects: &[wire::RelationEffect], object_type: &str, relation: &str) -> (bool, bool) {
-    let is_its = |effect: &&wire::RelationEffect| {
-        effect.relation.as_ref().is_some_and(|it| it.object_type == object_type && it.relation == relation)
-    };
-    effects.iter().find(is_its).map_or((true, true), |it| (it.grants, it.restricts))
 }
 
 /// Shortens a failed row to what the cluster takes. `stored` is what the row gives now.
 pub(super) fn shorten(
     row: &mut wire::RowFails,
     stored: &[Relationship],
-    effects: &[wire::RelationEffect],
+    effects: &RelationEffects,
 ) -> MissingRelations {
     let tuple_of = |relationship: &Relationship| to_stored_tuple(relationship.clone()).ok();
     let stored: HashMap<TupleKey, Qualifiers> =
         stored.iter().filter_map(tuple_of).map(|tuple| (tuple.key, tuple.qualifiers)).collect();
     let urgency = |relationship: &Relationship| {
-        let Some(tuple) = tuple_of(relationship) else { return Urgency::Grant };
-        let (grants, restricts) =
-            effect_of(effects, tuple.key.resource.object_type.as_str(), tuple.key.relation.as_str());
+        let Some((tuple, relation)) = tuple_of(relationship).zip(relation_of(relationship)) else {
+            return Urgency::Grant;
+        };
+        let AccessEffect { grants, restricts } = effects.of(&relation);
         match stored.get(&tuple.key) {
             _ if !restricts => Urgency::Grant,
             Some(_) if grants => Urgency::WouldBeLifted,
@@ -88,8 +82,7 @@ pub(super) fn shorten(
         let fits = position < limits::RELATIONSHIPS_PER_ROW && bytes + length <= 2 * MAX_LINE_BYTES;
         // A later schema can turn a grant into a ban.
         if urgency == Urgency::Grant || (!fits && urgency != Urgency::StoredRestriction) {
-            let object_type = relationship.resource.as_ref().map(|it| it.object_type.clone());
-            missing.insert((object_type.unwrap_or_default(), relationship.relation.clone()));
+            missing.extend(relation_of(&relationship));
         }
         if fits {
             bytes += length;

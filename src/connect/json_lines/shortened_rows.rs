@@ -11,6 +11,7 @@ use super::{Session, TABLE};
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
 use crate::events::ConnectorEvent;
+use crate::relation_effects::RelationEffects;
 
 /// How often the connector asks whether a new schema has turned missing relationships into restrictions.
 const SCHEMA_POLL_INTERVAL: Duration = Duration::from_secs(10);
@@ -57,7 +58,7 @@ impl<C: ConnectorApi> Session<'_, '_, C> {
         if !rows.iter().any(|row| row.is_too_large) {
             return Ok(());
         }
-        let effects = self.lease.current_effects().await?;
+        let effects = RelationEffects::new(&self.job.mapping, &self.lease.current_effects().await?);
         for LineChange { change, is_unread, .. } in rows.iter_mut().filter(|row| row.is_too_large) {
             let Some(row_change::Change::Fails(fails)) = &mut change.change else { continue };
             let stored = self.stored_row(&change.key).await?.map(|row| row.relationships).unwrap_or_default();

@@ -9,6 +9,7 @@ use quorate_wire::quorate::v1::row_change;
 
 use super::reader::MAX_WHOLE_LINE_BYTES;
 use super::*;
+use crate::relation_effects::RelationEffects;
 
 fn texts(lines: Vec<Line>) -> Vec<String> {
     let text = |line: Line| match line.text {
@@ -170,6 +171,8 @@ fn a_renewed_ban_goes_before_the_grants_of_a_large_line() {
         restricts,
     };
     let effects = [effect("viewer", false), effect("banned", true)];
+    let mut reported = RelationEffects::default();
+    reported.update(&effects);
     let stored: Vec<_> = (0..1_001).map(|user| relationship("banned", user, 1_000)).collect();
     // Of the 1,001 stored bans, none, one or all are renewed.
     for (renewed, lacks_bans) in [(0, false), (1, false), (1_001, true)] {
@@ -177,7 +180,7 @@ fn a_renewed_ban_goes_before_the_grants_of_a_large_line() {
         let bans =
             (0..1_001).map(|user| relationship("banned", user, if user + renewed > 1_000 { 2_000 } else { 1_000 }));
         let mut row = wire::RowFails { relationships: grants.chain(bans).collect(), ..wire::RowFails::default() };
-        let missing = large_line::shorten(&mut row, &stored, &effects);
+        let missing = large_line::shorten(&mut row, &stored, &reported);
         assert_eq!(missing.may_restrict(&effects), lacks_bans, "{renewed}");
         assert_eq!(missing.may_restrict(&effects[1..]), lacks_bans, "a schema without viewers");
         assert!(missing.may_restrict(&[]), "unknown effects");
