@@ -22,7 +22,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: form-cluster
-          image: quorate:1.7.0
+          image: quorate:2.0.0
           command: [form-cluster]
           args:
             - quorate-0.quorate-peers.quorate.svc

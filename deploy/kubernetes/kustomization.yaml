@@ -14,4 +14,4 @@ configMapGenerator:
 # Where the image is: newName: registry.example/quorate
 images:
   - name: quorate
-    newTag: "1.7.0"
+    newTag: "2.0.0"

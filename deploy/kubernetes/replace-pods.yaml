@@ -50,7 +50,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: quorate
-          image: quorate:1.7.0
+          image: quorate:2.0.0
           # If some of the pods are learners, add --voters and the number of voters.
           args: [cluster, replace-pods, quorate]
           securityContext:
