@@ -27,19 +27,20 @@ class Excuse:
 
     file: str
     test: str
-    # There is no other kind. If a correct program could notice a change that CHANGELOG.md does not list, the package is at fault.
+    # There is no other kind. If a correct program could notice a change that the changelog does not list, the package is at fault.
     kind: Literal["a listed change", "a test of internals", "a test of a wrong result", "an error that is now a right answer"]
-    # For a listed change, words of its item in CHANGELOG.md.
+    # For a listed change, words of its item in one of the pages `CHANGELOG`.
     reason: str
     failing: str
     instead: str
 
 
-LOADERS = "select related rows in their own filtered query, since a filter in `with_loader_criteria`, in a loader's `and_()`"
+CHANGELOG = ["CHANGELOG.md", "changelog/2.0.0.md"]
+LOADERS = "a filter is in `with_loader_criteria`, in a loader's `and_()`"
 NO_FLOORS = "a quiet watch no longer calls `GetFloors` every 20 seconds"
 PRISMA = "give `toPrisma` the database"
 RESUME = "while a node is down, `resume` can fail with the effect `unknown`, like other writes"
-WITH_BLOCK = "A `with` block now also ends the watches of the tasks that it started"
+WITH_BLOCK = "a task that a `with` block started has a watch"
 
 # For the tests of the last release. Each release empties the list.
 EXCUSES: list[Excuse] = [
@@ -212,8 +213,8 @@ def check_out(commit: str, tree: Path) -> str:
 
 
 def apply(excuse: Excuse, tree: Path) -> None:
-    if excuse.kind == "a listed change" and excuse.reason not in (ROOT / "CHANGELOG.md").read_text():
-        sys.exit(f"FAILED: the excuse of {excuse.test} quotes what CHANGELOG.md does not say: {excuse.reason}")
+    if excuse.kind == "a listed change" and not any(excuse.reason in (ROOT / page).read_text() for page in CHANGELOG):
+        sys.exit(f"FAILED: the excuse of {excuse.test} quotes what the changelog does not say: {excuse.reason}")
     path = tree / excuse.file
     before, name, rest = path.read_text().partition(f"def {excuse.test}(" if path.suffix == ".py" else excuse.test)
     body = re.split(r"^(?:def |test\()", rest, maxsplit=1, flags=re.MULTILINE)[0]
