@@ -48,7 +48,7 @@ EXCUSES: list[Excuse] = [
         "tests/sdk/calls.py",
         "a_conditional_answer_is_never_true",
         "a listed change",
-        "A filter that would be empty for lack of a value raises `InvalidRequest`",
+        "`InvalidRequest`, which names the value, if the filter would be empty",
         failing='dialect="sqlite")',
         instead='dialect="sqlite", columns={"owner": "owner_id"})',
     ),
@@ -64,7 +64,7 @@ EXCUSES: list[Excuse] = [
         "tests/sdk/failover.py",
         "a_resume_is_sent_once_if_its_key_is_refused",
         "a listed change",
-        "A node now serves data only at feature level 16 or later",
+        "a node of 2.0.0 needs feature level 16",
         failing="""relay.script("Resume", lose_request, below_level_16)
         assert client.resume("user:ann")["ended"] == 1
         relay.script("Resume", below_level_16, lose_response())
@@ -104,7 +104,7 @@ EXCUSES: list[Excuse] = [
         "tests/sdk/lasting_failures.py",
         "a_quiet_watch_keeps_its_stream_also_without_a_quorum",
         "a listed change",
-        "A node now ends its watches when it exceeds the maximum staleness",
+        "UNAVAILABLE from a node that exceeds the maximum staleness",
         failing="assert_quiet([store for store in stores if store.driver.is_package], 12)",
         instead="assert len(unfinished(stores, steps, 12)) == len(stores)",
     ),
