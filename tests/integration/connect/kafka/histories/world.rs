@@ -400,8 +400,13 @@ impl World {
         self.bench.spawn(command)
     }
 
+    /// Whether the present connector has logged `words`.
+    fn has_logged(&self, words: &str) -> bool {
+        self.bench.log().get(self.log_start..).is_some_and(|log| log.contains(words))
+    }
+
     fn follows(&self) -> bool {
-        self.bench.log().get(self.log_start..).is_some_and(|log| log.contains("following changes"))
+        self.has_logged("following changes")
     }
 
     /// Restarts the connector. If it must refuse that, follows its advice to start with `--full`.
@@ -497,7 +502,9 @@ impl World {
                 && (trouble(&source).is_empty() || trouble(&source).contains("revocation is pending"));
             let is_published = source.job.is_none() || may_wait;
             if follows && self.partitions.iter().all(is_read) && position["delayed"].is_null() && is_published {
-                let asks = source.findings.is_some_and(|found| found.unconfirmed > 0) && !source.confirmed;
+                // A connector inherits the count from its predecessor, and its own sweep may still remove those rows.
+                let is_own = !trouble(&source).is_empty() || self.has_logged("sources confirm");
+                let asks = is_own && source.findings.is_some_and(|found| found.unconfirmed > 0) && !source.confirmed;
                 // A request that is not expected counts only if it lasts until the next heartbeat.
                 let time = position["time"].as_u64();
                 if self.is_quiet(&source)
