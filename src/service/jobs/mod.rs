@@ -140,6 +140,9 @@ impl JobService {
                 let times = written_at.clone();
                 let stage = StageUpdates { job, sequence, schema_revision, updates, times, part, write_now };
                 let refusal = match self.propose(call, JobChange::Stage(stage)).await {
+                    Ok((_, None)) if self.status(call.store, job)?.phase == JobPhase::Discarded => {
+                        return Err(unknown(job));
+                    }
                     Ok((at, None)) if write_now && !ends => {
                         let zookie = Some(self.backend.zookie(call.store, at)?);
                         return Ok(JobStatus { zookie, ..self.status(call.store, job)? });
@@ -316,8 +319,7 @@ impl JobService {
 fn unknown(job: u64) -> Error {
     let message = format!(
         "there is no job {job} of this key: it was abandoned, had no call for 5 minutes, lost a relation to a \
-         source, or ended over 10 minutes ago; begin \
-         another job"
+         source, contradicted another job, or ended over 10 minutes ago; begin another job"
     );
     Error::new(ErrorCode::UnknownJob, message)
 }

@@ -253,6 +253,67 @@ async fn of_two_jobs_the_one_that_began_later_decides() {
     }
 }
 
+/// Runs two jobs of one change each. `order` names a job for each step: its first step stages, and its second one publishes.
+/// Returns the stored tuples, and the changes of the jobs that were published.
+async fn run_two_jobs<'a>(stored: &[&str], changes: [&'a str; 2], order: [usize; 4]) -> (Vec<String>, Vec<&'a str>) {
+    let site = Site::with(stored).await;
+    let jobs = &site.services.jobs;
+    let (ids, mut calls) = ([site.staged(&[]).await, site.staged(&[]).await], [1, 1]);
+    for at in order {
+        let ends = calls[at] == 2;
+        let updates = if ends { Vec::new() } else { updates(&[changes[at]]) };
+        let stage = StageChanges { job: ids[at], sequence: calls[at], updates, ends, ..Default::default() };
+        if let Err(error) = jobs.stage(call(), stage).await {
+            assert_eq!(error.code, ErrorCode::UnknownJob);
+        }
+        calls[at] += 1;
+    }
+    let is_published = |at: &usize| jobs.status(STORE, ids[*at]).expect("known").phase == JobPhase::Published;
+    (site.stored().await, (0..2).filter(is_published).map(|at| changes[at]).collect())
+}
+
+#[tokio::test]
+async fn two_jobs_give_the_state_of_their_order_or_the_earlier_one_fails() {
+    const BANS: &[&str] = &["+doc:a#banned@user:zoe", "-doc:a#banned@user:zoe"];
+    const LEVELS: &[&str] = &["+doc:a#level@int:1", "+doc:a#level@int:2", "+doc:a#level@int:3", "-doc:a#level@int:1"];
+    const ORDERS: [[usize; 4]; 6] =
+        [[0, 0, 1, 1], [0, 1, 0, 1], [0, 1, 1, 0], [1, 0, 0, 1], [1, 0, 1, 0], [1, 1, 0, 0]];
+    for (all, stored) in [(BANS, &BANS[..1]), (BANS, &[]), (LEVELS, &LEVELS[..1]), (LEVELS, &[])] {
+        for changes in all.iter().flat_map(|earlier| all.iter().map(|later| [*earlier, *later])) {
+            for order in ORDERS {
+                let (found, published) = run_two_jobs(stored, changes, order).await;
+                let case = format!("{stored:?}, then {changes:?} in the order {order:?}");
+                assert_eq!(published.last(), Some(&changes[1]), "{case}");
+                assert!(published.len() == 2 || changes[0] != changes[1], "jobs that agree do not fail: {case}");
+                let site = Site::with(stored).await;
+                for change in published {
+                    site.write(&[change]).await;
+                }
+                assert_eq!(found, site.stored().await, "{case}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_job_that_contradicts_a_publication_fails() {
+    for is_broken in [false, true] {
+        let site = Site::with(&["+doc:a#viewer@user:zoe", "+doc:a#banned@user:zoe"]).await;
+        let earlier = site.staged(&["-doc:a#banned@user:zoe"]).await;
+        site.end(earlier);
+        let job = site.staged(&[]).await;
+        let (updates, times, part) = (updates(&["+doc:a#banned@user:zoe"]), Vec::new(), JobPart::default());
+        let stage = StageUpdates { job, sequence: 1, schema_revision: None, updates, times, part, write_now: false };
+        let apply = || site.node.apply(ChangeJob { store: STORE, change: JobChange::Stage(stage) }.into());
+        let applied = if is_broken { Mutant::JobUndoesRevocations.during(apply) } else { apply() };
+        assert_eq!(applied.outcome.refusal(), None);
+        while site.step(earlier).expect("readable") {}
+        assert_eq!(site.stored().await, ["doc:a#viewer@user:zoe"]);
+        let phase = site.services.jobs.status(STORE, job).expect("known").phase;
+        assert_eq!(phase, if is_broken { JobPhase::Published } else { JobPhase::Discarded });
+    }
+}
+
 #[tokio::test]
 async fn a_value_that_was_deleted_before_it_was_sent_still_replaces_the_stored_one() {
     let site = Site::with(&["+doc:a#level@int:1"]).await;

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use quorate_core::model::{StoreId, TupleUpdate, UpdateKind, limits};
+use quorate_core::model::{Author, StoreId, TupleUpdate, UpdateKind, limits};
 use quorate_storage::store::{StateBatch, StoreError};
 
 use super::super::command_context::CommandContext;
 use super::super::intents::IdleUpdates;
 use super::super::preconditions;
+use super::conflicts::{Reliance, contradicts_later_job};
 use super::publication::{Written, record_written};
 use super::{Job, JobState, JobTable, Stager, refused, table};
 use crate::{JobRefusal, Outcome, Refusal, StageUpdates};
@@ -32,7 +33,9 @@ pub(in crate::apply) fn begin<B: StateBatch>(
 
 /// A job of the command's author: nobody adds to the job of another key, whose name it will have in the change log.
 fn find(jobs: &JobTable, context: CommandContext<'_>, store: StoreId, id: u64) -> Option<Job> {
-    let is_own = |job: &&Job| job.source.is_none() && context.author.is_none_or(|author| author.key == job.author.key);
+    let has_key =
+        |job: &Job, author: &Author| (&author.key, author.cluster_key) == (&job.author.key, job.author.cluster_key);
+    let is_own = |job: &&Job| job.source.is_none() && context.author.is_none_or(|author| has_key(job, author));
     jobs.get(&store)?.find(id).filter(is_own).cloned()
 }
 
@@ -79,6 +82,11 @@ pub(in crate::apply) fn stage<B: StateBatch>(
         return Ok(Outcome::Refused(refusal));
     }
     let updates = stager.job.with_superseded(batch, store, &stage.updates)?;
+    for (_, update, is_superseded) in &updates {
+        if !is_superseded && contradicts_later_job(batch, store, &stager.job, update)? {
+            return abandon(batch, jobs, context, store, stage.job);
+        }
+    }
     // A value replaces the earlier ones, even if somebody has deleted it since.
     let mut values = updates.iter().filter(|(_, it, _)| it.kind.replaces()).map(|(_, it, _)| &it.tuple.key).peekable();
     if values.peek().is_some() {
@@ -86,11 +94,12 @@ pub(in crate::apply) fn stage<B: StateBatch>(
             stager.set(batch, context, (&other, None), true, None)?;
         }
     }
-    let mut idle = IdleUpdates::default();
+    let (mut idle, mut reliance) = (IdleUpdates::default(), Reliance::default());
     for (index, TupleUpdate { kind, tuple }, is_superseded) in updates.iter().copied() {
         if kind.replaces() {
             stager.job.unstage_value(batch, store, &tuple.key)?;
             stager.job.note_value(batch, store, &tuple.key)?;
+            reliance.values.push(&tuple.key);
         }
         if is_superseded {
             continue;
@@ -100,6 +109,9 @@ pub(in crate::apply) fn stage<B: StateBatch>(
         if !stager.set(batch, context, (&tuple.key, wanted), false, time)? {
             let unchanged = if wanted.is_some() { &mut idle.touches } else { &mut idle.deletions };
             unchanged.push(&tuple.key);
+            // No order of plain grants undoes a revocation.
+            let is_plain_grant = stage.write_now && wanted.is_some_and(|qualifiers| qualifiers.is_empty());
+            reliance.unchanged.extend((!is_plain_grant).then_some(&tuple.key));
         }
     }
     idle.record(batch, context, store)?;
@@ -108,7 +120,8 @@ pub(in crate::apply) fn stage<B: StateBatch>(
     table::update(batch, jobs, context, store, |batch, jobs| {
         let how = if stage.write_now { Written::Grants } else { Written::Safely };
         record_written(batch, jobs, context, (store, &job), written, how)?;
-        if !stage.part.continues {
+        reliance.protect(batch, jobs, context, (store, &mut job))?;
+        if !stage.part.continues && job.is_open() {
             job.end(context);
         }
         jobs.put(job);

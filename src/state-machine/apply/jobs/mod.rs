@@ -4,10 +4,12 @@
 //! Invariants: a staged change differs from the stored tuple. A write of a tuple drops the changes that other jobs have staged for
 //! it, as if those jobs had come first. The staged changes of a source are discarded only with its rows, which count them.
 //!
-//! Modules, from caller to callee: `other_commands` (how all other commands meet jobs), `clients` (the jobs of clients),
-//! `publication` → `stager` (the staged changes of one command) → `records` (a job's keys) → `table` (the jobs of each store).
+//! Modules, from caller to callee: `other_commands` (how all other commands meet jobs), `clients` (the jobs of clients) →
+//! `conflicts` (two of those), `publication` → `stager` (the staged changes of one command) → `records` (a job's keys) → `table`
+//! (the jobs of each store).
 
 mod clients;
+mod conflicts;
 mod other_commands;
 mod publication;
 mod records;

@@ -110,11 +110,10 @@ pub(super) fn record_written<B: StateBatch>(
     for earlier in jobs.jobs.iter_mut().filter(|other| other.id < job.id) {
         supersede(batch, store, earlier, written.iter().map(named))?;
         // No client writes the tuples of a source, and no order of plain grants undoes a revocation.
-        let is_same_operation = job.author.operation != 0 && job.author.operation == earlier.author.operation;
         let may_revoke = |update: &&TupleUpdate| {
             how != Written::Grants || update.kind == UpdateKind::Delete || !update.tuple.qualifiers.is_empty()
         };
-        if job.source.is_none() && !is_same_operation {
+        if job.source.is_none() && !job.shares_operation(earlier) {
             earlier.note_superseded(batch, store, written.iter().filter(may_revoke).map(named))?;
         }
     }

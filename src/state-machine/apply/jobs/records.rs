@@ -8,6 +8,8 @@
 //! j | job | w                                    all others
 //! j | job | x | subject, resource and relation   a tuple that somebody else has written or deleted since the job began
 //! j | job | x | resource and relation            an attribute that somebody else has given a value since then
+//! j | job | u | subject, resource and relation   a tuple that a later job leaves unchanged
+//! j | job | u | resource and relation            the value that a later job gives an attribute
 //! ```
 //!
 //! The id of the job has 8 bytes, big-endian; NUL divides the names. Apply must not scan a job. So a deletion by filter only
@@ -35,6 +37,7 @@ const OF_RESOURCE: u8 = b'r';
 const OF_SUBJECT: u8 = b's';
 const WIDE: u8 = b'w';
 const SUPERSEDED: u8 = b'x';
+const RELIED_ON: u8 = b'u';
 /// The value of a key that says all by being there.
 const NOTED: &[u8] = &[1];
 
@@ -160,17 +163,30 @@ impl Job {
         Ok(Some(change))
     }
 
-    /// Removes the staged value of the attribute that `key` is a value of, if there is one.
+    /// The staged value of the attribute that `key` is a value of.
+    pub(super) fn staged_value<B: StateBatch>(
+        &self,
+        batch: &mut B,
+        store: StoreId,
+        key: &TupleKey,
+    ) -> Result<Option<TupleKey>, StoreError> {
+        if self.has_values
+            && let Some(value) = get::<TupleKey, B>(batch, store, &attribute_key(self.id, VALUE, key))?
+            && self.staged(batch, store, &value)?.is_some_and(|change| !change.is_deletion)
+        {
+            return Ok(Some(value));
+        }
+        Ok(None)
+    }
+
+    /// Removes that value, if there is one.
     pub(super) fn unstage_value<B: StateBatch>(
         &mut self,
         batch: &mut B,
         store: StoreId,
         key: &TupleKey,
     ) -> Result<(), StoreError> {
-        if self.has_values
-            && let Some(value) = get::<TupleKey, B>(batch, store, &attribute_key(self.id, VALUE, key))?
-            && self.staged(batch, store, &value)?.is_some_and(|change| !change.is_deletion)
-        {
+        if let Some(value) = self.staged_value(batch, store, key)? {
             self.unstage(batch, store, &value)?;
         }
         Ok(())
@@ -205,6 +221,47 @@ impl Job {
             }
         }
         Ok(())
+    }
+
+    /// Notes that a later job leaves a tuple as it is stored.
+    pub(super) fn note_relied_tuple<B: StateBatch>(
+        &mut self,
+        batch: &mut B,
+        store: StoreId,
+        key: &TupleKey,
+    ) -> Result<(), StoreError> {
+        self.has_superseded = true;
+        batch.put_value(store, &tuple_key(self.id, RELIED_ON, key), Some(NOTED))
+    }
+
+    pub(super) fn is_relied_tuple<B: StateBatch>(
+        &self,
+        batch: &mut B,
+        store: StoreId,
+        key: &TupleKey,
+    ) -> Result<bool, StoreError> {
+        Ok(self.has_superseded && batch.value(store, &tuple_key(self.id, RELIED_ON, key))?.is_some())
+    }
+
+    /// Notes that `key` is the value that a later job gives its attribute.
+    pub(super) fn note_relied_value<B: StateBatch>(
+        &mut self,
+        batch: &mut B,
+        store: StoreId,
+        key: &TupleKey,
+    ) -> Result<(), StoreError> {
+        self.has_superseded = true;
+        batch.put_value(store, &attribute_key(self.id, RELIED_ON, key), Some(&codec::encode(key)))
+    }
+
+    /// The value that a later job gives the attribute that `key` is a value of.
+    pub(super) fn relied_value<B: StateBatch>(
+        &self,
+        batch: &mut B,
+        store: StoreId,
+        key: &TupleKey,
+    ) -> Result<Option<TupleKey>, StoreError> {
+        if self.has_superseded { get(batch, store, &attribute_key(self.id, RELIED_ON, key)) } else { Ok(None) }
     }
 
     /// The updates, each with its position, and with whether a write or deletion has named its tuple since the job began. Those of

@@ -75,7 +75,7 @@ pub struct Job {
     pub has_values: bool,
     /// Whether a deletion by filter has cancelled changes.
     pub has_cancellations: bool,
-    /// Whether others have named tuples that it must leave out.
+    /// Whether others have named tuples that it must leave out, or must not change.
     pub has_superseded: bool,
 }
 
@@ -117,6 +117,11 @@ impl Job {
 
     pub fn is_publishing(&self) -> bool {
         matches!(self.state, JobState::Publishing(_))
+    }
+
+    /// Whether both jobs are parts of one command, such as the parallel streams of an import.
+    pub(super) fn shares_operation(&self, other: &Self) -> bool {
+        self.author.operation != 0 && self.author.operation == other.author.operation
     }
 
     /// Whether it is finished, and still has keys in the key-value table.
