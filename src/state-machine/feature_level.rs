@@ -119,6 +119,8 @@ impl FeatureLevel {
     pub const STAGED_JOBS: Self = Self(17);
     /// Nodes return the cursors of depth-first lookups, and page tokens of AuthZEN that contain a cursor of subjects.
     pub const RESUMABLE_LISTS: Self = Self(17);
+    /// A row that a sweep has removed comes back with the same version only while all rows are read.
+    pub const LASTING_SWEEPS: Self = Self(17);
 
     /// The lowest level at which a node serves data. A leader raises a lower level by itself, and a peer that does not support
     /// this level is refused. Logs and states of lower levels still open.

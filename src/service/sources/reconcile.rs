@@ -13,7 +13,7 @@ use quorate_core::model::{
     Effect, Error, ErrorCode, Revision, RowName, SourceName, TupleFilter, TupleKey, TypeRelation, limits,
     may_remove_rows,
 };
-use quorate_state_machine::{JobPart, SourceChange, SourceRefusal, SweepStep};
+use quorate_state_machine::{JobPart, JobRecords, SourceChange, SourceRefusal, SweepStep};
 use quorate_storage::store::ReadView;
 use quorate_wire::quorate::v1 as wire;
 use serde::{Deserialize, Serialize};
@@ -175,7 +175,7 @@ impl SourceService {
                         if let SweepPosition::Look(before) = next {
                             looked = before;
                         }
-                        let (now, is_all) = self.count_strays(call, &state, &request.incomplete, looked).await?;
+                        let (now, is_all) = self.count_strays(call, &request, &state, looked).await?;
                         if !is_all {
                             return match self.renew_lease(call, &request, &state).await? {
                                 Some(session) => Ok(SweepAnswer::Lost(session)),
@@ -303,13 +303,13 @@ impl SourceService {
         }
     }
 
-    /// Continues to count the relationships that were written before the source owned their relation. Returns whether
-    /// all were counted.
+    /// Continues to count the relationships that were written before the source owned their relation, as they will be after
+    /// the source's job. Returns whether all were counted.
     async fn count_strays(
         &self,
         call: Call,
+        SweepRequest { source, incomplete, .. }: &SweepRequest,
         state: &SourceState,
-        incomplete: &[wire::SourceRelation],
         mut looked: StrayCount,
     ) -> Result<(StrayCount, bool), Error> {
         if unsettled(state).next().is_none() {
@@ -324,8 +324,13 @@ impl SourceService {
         };
         let incomplete: Vec<TypeRelation> =
             state.relations.iter().map(|owned| owned.relation.clone()).filter(is_listed).collect();
+        let views = Arc::clone(self.backend.views()?);
+        let job = views.jobs(call.store)?.and_then(|jobs| jobs.of_source(source).map(|job| (job.id, job.growth)));
         let look = move || {
+            let staged = job.map(|(job, _)| JobRecords { key_values: views.key_values(), store: call.store, job });
+            let is_staged = |row: &TupleKey| staged.is_some_and(|it| matches!(it.change(row), Ok(Some(_))));
             let next = visit_relations(&*view, &state, looked.relation, looked.after.take(), &mut |row, is_stray| {
+                let is_stray = is_stray && !is_staged(row);
                 looked.all += 1;
                 looked.strays += u64::from(is_stray);
                 looked.is_incomplete |= is_stray
@@ -340,6 +345,8 @@ impl SourceService {
             let is_all = next.is_none();
             if let Some((relation, after)) = next {
                 (looked.relation, looked.after) = (relation, Some(after));
+            } else if let Some((_, growth)) = job {
+                looked.all = looked.all.saturating_add_signed(growth);
             }
             Ok((looked, is_all))
         };

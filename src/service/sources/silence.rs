@@ -32,8 +32,11 @@ impl SourceService {
             }
             let change = match max_silence_ms {
                 Some(max_silence_ms) => SourceChange::SetMaxSilence { max_silence_ms },
-                None if self.connectors_choose() => SourceChange::ClearMaxSilence,
-                None => SourceChange::SetMaxSilence { max_silence_ms: 0 },
+                None => {
+                    let level = FeatureLevel::CHOSEN_SILENCES;
+                    self.backend.require_level(call.deadline, level, "a connector's choice of a limit needs").await?;
+                    SourceChange::ClearMaxSilence
+                }
             };
             let (outcome, done) = self.change_source(call, &source, change).await?;
             outcome.map_err(|refusal| unexpected(&source, &refusal))?;

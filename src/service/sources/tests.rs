@@ -11,6 +11,7 @@ use quorate_consistency::ViewSource;
 use quorate_core::model::{
     Effect, RelationName, RowName, RowVersion, SourceFindings, StoreId, TimestampMs, Tuple, TypeName, UpdateKind,
 };
+use quorate_state_machine::FeatureLevel;
 use quorate_storage::store::{KeyValueVisitor, KeyValues, StoreError};
 
 use super::*;
@@ -279,6 +280,70 @@ async fn a_reconcile_removes_stray_relationships_and_asks_before_removing_many()
     let delete =
         DeleteTuples { filter, preconditions, limit: 0, allow_partial: false, cursor: None, metadata_json, key: None };
     assert_eq!(services.tuples.delete_tuples(call(), delete).await.expect("nobody owns it").count, 0);
+}
+
+#[tokio::test]
+async fn strays_are_counted_in_the_state_after_the_job() {
+    let (_, services) = TestNode::start();
+    services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+    let updates = vec![update(UpdateKind::Touch, "group:g#member@user:tester")];
+    services.tuples.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await.expect("valid");
+    let epoch = begun(&services).await;
+    let sent = (0..20).map(|n| row(&n.to_string(), 1, &[&format!("group:g#member@user:{n}")])).collect();
+    let (load, remainders) = (rows(epoch, b"0", b"1", sent), RowRemainders::default());
+    stored(
+        services.sources.ingest_with_remainders(call(), load, remainders, JobMark::Reloads).await.expect("in order"),
+    );
+    let swept = services.sources.sweep(call(), sweep(epoch, vec![])).await.expect("an answer");
+    assert!(matches!(swept, SweepAnswer::Swept(_)), "one of 21 is not much: {swept:?}");
+}
+
+#[tokio::test]
+async fn a_limit_is_not_cleared_before_connectors_can_choose_one() {
+    let (node, services) = TestNode::start_at_first_level();
+    node.raise(FeatureLevel::OLDEST_SERVED);
+    services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+    begun(&services).await;
+    let set = async |limit| services.sources.set_max_silence(call(), source(), limit).await.map_err(|error| error.code);
+    assert_eq!(set(Some(60_000)).await, Ok(60_000));
+    assert_eq!(set(None).await, Err(ErrorCode::WrongState));
+    node.raise(FeatureLevel::CHOSEN_SILENCES);
+    assert_eq!(set(None).await, Ok(0));
+}
+
+#[tokio::test]
+async fn a_swept_row_comes_back_with_its_version_only_in_a_read_of_all_rows() {
+    let (_, services) = TestNode::start();
+    services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+    let epoch = begun(&services).await;
+    let send = async |from: &[u8], to: &[u8]| {
+        let sent = vec![row("1", 20, &["group:g#member@user:eve"])];
+        stored(services.sources.ingest(call(), rows(epoch, from, to, sent)).await.expect("in order")).1.applied
+    };
+    let begin = async || {
+        let session = SourceLeaseToken { epoch, holder: "one".into() };
+        let begun = services.sources.begin_reconcile(call(), source(), session, b"0".to_vec()).await;
+        assert!(matches!(begun, Ok(Ok(_))), "{begun:?}");
+    };
+    let finish = async || {
+        let mut cursor = Vec::new();
+        loop {
+            match services.sources.sweep(call(), SweepRequest { confirmed: true, ..sweep(epoch, cursor) }).await {
+                Ok(SweepAnswer::Swept(swept)) if swept.done => break,
+                Ok(SweepAnswer::Swept(swept)) => cursor = swept.cursor,
+                other => panic!("{other:?}"),
+            }
+        }
+    };
+    assert_eq!(send(b"0", b"1").await, 1);
+    finish().await;
+    for round in 0..2 {
+        begin().await;
+        finish().await;
+        assert_eq!(send(b"0", b"1").await, 0, "a file of changes is read again after the export {round}");
+    }
+    begin().await;
+    assert_eq!(send(b"0", b"1").await, 1, "the next export has the row");
 }
 
 #[tokio::test]

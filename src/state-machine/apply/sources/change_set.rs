@@ -9,8 +9,9 @@ use quorate_storage::store::{StateBatch, StoreError};
 use super::super::command_context::CommandContext;
 use super::super::jobs::Stager;
 use super::reference_counts::{CountedSource, ReferenceCounts};
+use crate::FeatureLevel;
 use crate::sources::{
-    Row, RowChange, RowState, SourceBound, SourceCounts, SourceKey, SourceRefusal, SourceReport, SourceState,
+    Phase, Row, RowChange, RowState, SourceBound, SourceCounts, SourceKey, SourceRefusal, SourceReport, SourceState,
 };
 
 /// A changed row: its name, its old state, and its new state.
@@ -106,11 +107,14 @@ impl<'a> ChangeSet<'a> {
     }
 
     /// Whether a row state with this version is newer than the known one.
-    pub(super) fn is_newer(&self, version: RowVersion, known: &Row) -> bool {
+    pub(super) fn is_newer(&self, level: FeatureLevel, version: RowVersion, known: &Row) -> bool {
         if Mutant::OlderRowsWin.is_on() {
             return true;
         }
-        let again = known.round < self.state.round || known.state.is_unapplied();
+        // A sweep leaves a row's version in its tombstone. Only a later read of all rows may bring that version back.
+        let stays_deleted =
+            level >= FeatureLevel::LASTING_SWEEPS && !known.state.is_there() && self.state.phase != Phase::Sending;
+        let again = (known.round < self.state.round && !stays_deleted) || known.state.is_unapplied();
         known.round < self.state.comparable_since || version > known.version || (version == known.version && again)
     }
 

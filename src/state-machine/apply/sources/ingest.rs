@@ -43,7 +43,7 @@ pub(super) fn ingest<B: StateBatch>(
     let known = draft.rows_before(batch, &ingest.changes)?;
     let mut report = SourceReport::default();
     for (change, known) in ingest.changes.iter().zip(known) {
-        if known.as_ref().is_some_and(|known| !draft.is_newer(change.version, known)) {
+        if known.as_ref().is_some_and(|known| !draft.is_newer(context.level, change.version, known)) {
             report.outdated += 1;
             continue;
         }
