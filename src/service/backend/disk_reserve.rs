@@ -6,13 +6,16 @@
 //!
 //! The incomplete copy of a move or a restore decides nothing, so no write to that copy is urgent, and none may use the reserve.
 
+use std::collections::HashSet;
+use std::ops::ControlFlow;
+
 use quorate_consistency::{Requirement, is_incomplete_copy};
-use quorate_core::model::{Effect, Error, ErrorCode, StoreId, Tuple, TupleUpdate, UpdateKind};
+use quorate_core::model::{Effect, Error, ErrorCode, StoreId, Tuple, TupleFilter, TupleUpdate, UpdateKind};
 use quorate_core::mutant::Mutant;
 use quorate_raft::DiskShortage;
 use quorate_state_machine::{
     Applied, ChangeCopy, CommandBody, CopyChange, CopyContent, GuardedUndo, JobChange, MovedState, OpenfgaChange,
-    PrescannedChange, ReleaseChange, StoreAlteration, StoreSize, SuspensionChange, TupleChange,
+    PrescannedChange, ReleaseChange, SetTuples, StoreAlteration, StoreSize, SuspensionChange, TupleChange,
 };
 
 use super::{Backend, ReadContext};
@@ -34,7 +37,8 @@ impl Backend {
         } else {
             let Some(tuples) = added_tuples(body) else { return Ok(None) };
             let read_context = self.read_context(call, Requirement::FullyConsistent).await?;
-            if !self.pool.run(call.deadline, move || only_grant(&read_context, &tuples)).await? {
+            let replaced = set_of(body).map(|set| set.filter.clone());
+            if !self.pool.run(call.deadline, move || only_grant(&read_context, &tuples, replaced.as_ref())).await? {
                 return Ok(None);
             }
             "writes that only grant access are refused. Checks go on, and so does whatever takes access away or frees space; \
@@ -78,12 +82,13 @@ impl Backend {
     ) -> Result<Option<Applied>, Error> {
         let Some(tuples) = added_tuples(body) else { return Ok(None) };
         let read_context = self.read_context(call, Requirement::FullyConsistent).await?;
+        let replaced = set_of(body).map(|set| set.filter.clone());
         let exceeds = move || {
             let (stored, mut new) = (read_context.view.tuples(), 0);
             for tuple in &tuples {
                 new += u64::from(stored.lookup(&tuple.key)?.is_none());
             }
-            Ok(new > room && only_grant(&read_context, &tuples)?)
+            Ok(new > room && only_grant(&read_context, &tuples, replaced.as_ref())?)
         };
         if !self.pool.run(call.deadline, exceeds).await? {
             return Ok(None);
@@ -138,11 +143,19 @@ fn adds_data(body: &CommandBody) -> bool {
             }
             change => matches!(change, StoreAlteration::Receive { .. }),
         },
-        _ => false,
+        _ => set_of(body).is_some_and(|set| !set.write.updates.is_empty()),
     }
 }
 
-/// The tuples of a command that writes some, and deletes none.
+fn set_of(body: &CommandBody) -> Option<&SetTuples> {
+    match body {
+        CommandBody::SetTuples(set)
+        | CommandBody::Prescanned(PrescannedChange { change: TupleChange::Set(set), .. }) => Some(set),
+        _ => None,
+    }
+}
+
+/// The tuples of a command that writes some, and names none to delete.
 fn added_tuples(body: &CommandBody) -> Option<Vec<Tuple>> {
     let of_updates = |updates: &[TupleUpdate]| -> Option<Vec<Tuple>> {
         updates.iter().map(|update| (update.kind != UpdateKind::Delete).then(|| update.tuple.clone())).collect()
@@ -163,13 +176,14 @@ fn added_tuples(body: &CommandBody) -> Option<Vec<Tuple>> {
             _ => None,
         },
         // A connector's batch cannot be skipped: the revocations behind it would wait.
-        _ => None,
+        _ => set_of(body).and_then(|set| of_updates(&set.write.updates)),
     };
     tuples.filter(|tuples| !tuples.is_empty())
 }
 
-/// Whether writing `tuples` takes access from nobody, under any version of the schema that is in use.
-fn only_grant(read_context: &ReadContext, tuples: &[Tuple]) -> Result<bool, Error> {
+/// Whether writing `tuples` takes access from nobody, under any version of the schema that is in use. The write also
+/// deletes the other tuples that `replaced` matches.
+fn only_grant(read_context: &ReadContext, tuples: &[Tuple], replaced: Option<&TupleFilter>) -> Result<bool, Error> {
     for ready in read_context.versions_in_use()? {
         if may_revoke(&ready, tuples) {
             return Ok(false);
@@ -184,7 +198,13 @@ fn only_grant(read_context: &ReadContext, tuples: &[Tuple]) -> Result<bool, Erro
             return Ok(false);
         }
     }
-    Ok(true)
+    let Some(replaced) = replaced else { return Ok(true) };
+    let (remaining, mut deletes): (HashSet<_>, _) = (tuples.iter().map(|tuple| &tuple.key).collect(), false);
+    stored.scan(replaced, None, &mut |row| {
+        deletes = !remaining.contains(&row.tuple.key);
+        if deletes { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    })?;
+    Ok(!deletes)
 }
 
 /// Whether one of `tuples` can take access away under a version of the schema.
@@ -201,7 +221,7 @@ mod tests {
 
     use super::*;
     use crate::testing::{TestNode, call, key, update};
-    use crate::{Undo, UndoResult, WriteTuples};
+    use crate::{SetRelation, Undo, UndoResult, WriteTuples};
 
     const SCHEMA: &str = "use expiration
         use attributes
@@ -268,6 +288,25 @@ mod tests {
             assert!(error.code == ErrorCode::ResourceExhausted && error.message.contains("nodes 1, 3"), "{error:?}");
         }
         assert_eq!(node.applied(), before);
+    }
+
+    #[tokio::test]
+    async fn below_the_reserve_a_relation_is_set_only_if_it_loses_a_subject() {
+        let (node, services) = TestNode::start();
+        services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+        let set = async |users: &[&str]| {
+            let updates = users.iter().map(|user| update(UpdateKind::Touch, &format!("doc:a#viewer@user:{user}")));
+            let write = WriteTuples { updates: updates.collect(), ..WriteTuples::default() };
+            let viewers = key("doc:a#viewer@user:anybody");
+            let request = SetRelation { resource: viewers.resource, relation: viewers.relation, write };
+            services.tuples.set_relation(call(), request).await.map(drop).map_err(|error| error.code)
+        };
+        assert_eq!(set(&["ann", "tom"]).await, Ok(()));
+        *node.shortage.lock() = Some(DiskShortage { nodes: [NodeId(1)].into() });
+        assert_eq!(set(&["ann", "tom", "new"]).await, Err(ErrorCode::ResourceExhausted));
+        assert_eq!(set(&["ann", "new"]).await, Ok(()));
+        assert_eq!(set(&[]).await, Ok(()));
+        assert_eq!(set(&["ann"]).await, Err(ErrorCode::ResourceExhausted));
     }
 
     #[tokio::test]
