@@ -353,8 +353,10 @@ impl Watcher {
     }
 
     fn events_of(&self, at: Revision, change: &ChangeRecord) -> Vec<Result<WatchEvent, Error>> {
+        // A refill begins with such a change, and its states may have a grant without its ban.
+        let is_complete = |()| quorate_consistency::require_complete(self.views.key_values(), self.store, at);
         if change.schema_changed
-            && let Err(error) = require_live(&*self.views, self.store)
+            && let Err(error) = require_live(&*self.views, self.store).and_then(is_complete)
         {
             return vec![Err(error)];
         }

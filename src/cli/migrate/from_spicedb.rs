@@ -192,7 +192,7 @@ async fn route<'a>(
         goal: args.goal.clone(),
         follows: args.follow,
         replaces: args.replace,
-        keeps: args.keep,
+        keeps: args.keep || found.is_some_and(|saved| saved.keeps),
         failback: args.failback,
         patience: args.patience,
         restrictions: args.restrictions,
@@ -249,6 +249,7 @@ async fn poll(
         () = interrupt.asked() => return Err(interrupt.stopped_in_preparation()),
         saved = prepared => saved?.in_store(store),
     };
+    saved.keeps |= args.keep;
     file.save(&saved)?;
     if args.follow && reports.is_none() && Zookie::decode(&saved.start).is_ok() {
         note(

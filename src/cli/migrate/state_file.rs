@@ -33,6 +33,9 @@ pub(super) struct MigrationProgress {
     /// The id of the destination's store; empty in the files of 1.7.0.
     #[serde(default)]
     pub(super) store: String,
+    /// Whether the destination keeps relationships that the source lacks.
+    #[serde(default)]
+    pub(super) keeps: bool,
     /// The schema of the source that was written to the destination.
     pub(super) schema: String,
     /// The token of the source's state that is copied.
@@ -59,6 +62,7 @@ impl MigrationProgress {
             source: source.to_owned(),
             destination: destination.to_owned(),
             store: String::new(),
+            keeps: false,
             schema: schema.to_owned(),
             start: start.to_owned(),
             salt: random_idempotency_key().to_string(),

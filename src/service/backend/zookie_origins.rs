@@ -37,13 +37,16 @@ impl Backend {
     pub(crate) fn place_zookie(&self, history: &ZookieHistory, zookie: Zookie) -> Result<ZookiePlace, Error> {
         refuse_discarded(history, zookie)?;
         let origin = self.views()?.zookie_origin(zookie)?;
-        if zookie.lineage == self.lineage()? {
+        // The primary may be another store of this cluster.
+        let is_of_this_cluster = zookie.lineage == self.lineage()?;
+        if is_of_this_cluster && !history.has_copied(zookie.lineage, zookie.store) {
             return Ok(ZookiePlace::Own);
         }
         // A cluster that was restored from a backup of the primary can be its copy, and then has more than the backup had.
         match (history.inclusion(zookie.lineage, zookie.revision), origin) {
             (Inclusion::Since(revision), _) => Ok(ZookiePlace::Copied(revision)),
             (Inclusion::NotYet(position), _) => Ok(ZookiePlace::Ahead(position)),
+            (Inclusion::Never(through), _) if is_of_this_cluster => Err(never_copied(zookie, through)),
             (_, ZookieOrigin::Shared) => Ok(ZookiePlace::Own),
             (Inclusion::Never(through), _) => Err(never_copied(zookie, through)),
             (Inclusion::Unrelated, ZookieOrigin::Lost { through }) => Err(lost(zookie, through)),

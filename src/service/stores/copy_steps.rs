@@ -144,6 +144,11 @@ pub(crate) fn refusal_error(refusal: CopyRefusal) -> Error {
             "has_position",
             "the store is a copy that another migration keeps equal to its primary; to fill it from elsewhere, add --replace",
         ),
+        CopyRefusal::HasSources => (
+            "has_sources",
+            "the store has a source, so it cannot become a copy; run `quorate store promote`, and then `quorate connect sources \
+             remove NAME --keep-relationships` for each source, and `quorate store read-only` again",
+        ),
         CopyRefusal::Incomplete => (
             INCOMPLETE,
             "the store is an incomplete copy, which may have a grant without its ban; let its migration finish, or run \

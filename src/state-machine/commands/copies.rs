@@ -120,6 +120,8 @@ pub enum CopyRefusal {
     HasPosition,
     /// The store lacks a part of the primary's state.
     Incomplete,
+    /// A source owns relations of the store, which therefore cannot be emptied.
+    HasSources,
 }
 
 impl CopyChange {

@@ -190,6 +190,74 @@ async fn a_copy_refuses_another_store_and_a_primary_that_was_rolled_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failback_needs_the_sources_removed_and_finds_a_revocation_before_any_promotion() {
+    let regions = Regions::start(None).await;
+    regions.save("hr.toml", "source = \"hr\"\nrelations = [\"document#owner\"]\n");
+    regions.save("hr.jsonl", "");
+    regions.change("connect run hr.toml --source hr.jsonl --once").await;
+    regions.fill().await;
+    done(regions.at_copy("store promote default").await);
+    let revoked = regions.change(&format!("relationship delete {PLAN}#viewer@user:bob --json")).await.json();
+
+    let read_only = "store read-only default --max-silence off";
+    let refill = async |flags: &str| {
+        let from = &regions.copy.nodes[0].client_address;
+        let line = format!("migrate from-spicedb --from {from} --replace --state back.json {flags}");
+        run_command(regions.command(&regions.primary, &line), LIMIT).await
+    };
+    for _ in 0..2 {
+        regions.change(read_only).await;
+        failed(&refill("").await, &format!("delete {PLAN}#viewer@user:bob"));
+        regions.change("store promote default").await;
+    }
+    regions.change(read_only).await;
+    failed(&refill("--repeat-revocations").await, "--keep-relationships");
+    assert_eq!(regions.views_at(&regions.primary, "ann").await, Ok(true), "the store is still open");
+
+    for line in ["store promote default", "connect sources remove hr --keep-relationships", read_only] {
+        regions.change(line).await;
+    }
+    done(refill("").await);
+    let watch = format!("watch --zookie {}", revoked["zookie"].as_str().unwrap());
+    let watched = run_command(regions.command(&regions.primary, &watch), LIMIT).await;
+    failed(&watched, "its history begins at");
+    assert!(!watched.out.contains("user:ann"), "a watch shows no state of the refill: {watched:?}");
+    for cluster in [&regions.primary, &regions.copy] {
+        assert_eq!(
+            (regions.views_at(cluster, "ann").await, regions.views_at(cluster, "bob").await),
+            (Ok(true), Ok(false))
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_in_the_cluster_of_its_primary_never_allows_with_the_zookie_of_an_uncopied_revocation() {
+    let regions = Regions::start(None).await;
+    for line in ["store create twin", "store read-only twin --max-silence off", "migrate from-spicedb --store twin"] {
+        regions.change(line).await;
+    }
+    let revoked = regions.change(&format!("relationship delete {PLAN}#viewer@user:bob --json")).await.json();
+    let check = format!("permission check {PLAN} view user:bob --store twin");
+    let line = format!("{check} --zookie {}", revoked["zookie"].as_str().unwrap());
+    let with_zookie = async || run_command(regions.command(&regions.primary, &line), LIMIT).await;
+    failed(&with_zookie().await, "this copy has only got to");
+    regions.change("store promote twin").await;
+    failed(&with_zookie().await, "former primary");
+    regions.change(&check).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_migration_that_keeps_relationships_continues() {
+    let regions = Regions::start(None).await;
+    done(regions.at_copy(&format!("relationship touch {PLAN}#viewer@user:own")).await);
+    done(regions.at_copy("store read-only default --max-silence off").await);
+    done(regions.migrate("--keep").await);
+    regions.change(&format!("relationship delete {PLAN}#viewer@user:bob")).await;
+    done(regions.migrate("").await);
+    assert_eq!((regions.views("own").await, regions.views("bob").await), (Ok(true), Ok(false)));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_fails_queries_while_it_is_silent_and_its_migration_outlasts_the_outage() {
     let mut regions = Regions::start(None).await;
     failed(&regions.at_copy("store read-only default").await, "--max-silence");

@@ -212,7 +212,9 @@ fn own_changes_after(ours: &ZookieHistory, theirs: &ZookieHistory) -> Option<Inc
         Some(IncludedHistory { through: copied.through.min(own.through), history_hash: 0, ..*own })
     });
     let promotion = IncludedHistory { lineage: ours.lineage, through: ours.promoted_at, history_hash: 0 };
-    let promotion = Some(promotion).filter(|it| it.through > 0);
+    // A first primary may have been read-only for a while, and has then been promoted without ever being a copy.
+    let is_first_primary = ours.copied.is_empty() && known.contains_key(&ours.lineage);
+    let promotion = Some(promotion).filter(|it| it.through > 0 && !is_first_primary);
     before_restore.chain(promotion).chain(known.get(&ours.lineage).copied()).max_by_key(|it| it.through)
 }
 
@@ -287,6 +289,7 @@ mod tests {
         let successor = history(2, &[], &[(1, 40)], 7);
         for (ours, theirs, expected) in [
             (history(1, &[], &[], 0), &successor, Some(40)),
+            (history(1, &[], &[], 55), &successor, Some(40)),
             (history(1, &[], &[(2, 5)], 30), &successor, Some(40)),
             // Promoted once more, while the source went on as a primary.
             (history(1, &[], &[(2, 9)], 60), &successor, Some(60)),

@@ -85,7 +85,10 @@ pub(super) struct CopyMigration<'a> {
 fn primary_problem(from: &str, error: CallError) -> Failure {
     let hint = match (error.reason().as_deref(), error.code()) {
         (Some("FOREIGN_ZOOKIE"), _) => {
-            format!("the copy follows another store: check --from, --from-store and --store, or {REFILL}")
+            format!(
+                "the copy follows another store: check --from, --from-store and --store. If the primary was restored or \
+                 recovered, {REFILL}"
+            )
         }
         (Some("ZOOKIE_FROM_FUTURE"), _) => {
             format!("the primary was rolled back, and may have lost revocations; {REFILL}")
@@ -135,8 +138,9 @@ pub(super) async fn choose_route<'a>(
         let patience = if found.is_some() { options.patience } else { first_patience };
         probe(source, &options, store.copy.is_some(), patience, found.is_some()).await?
     };
-    // A move that has begun without positions ends without them.
-    let streams = continues || latest.is_some() && !(is_move && found.is_some());
+    // A move or a first fill that has begun without positions ends without them.
+    let has_begun = found.is_some_and(|saved| is_move || (saved.through.is_none() && status.promoted_at == 0));
+    let streams = continues || latest.is_some() && !has_begun;
     if !streams {
         if status.position.is_some() {
             CopySteps::new(target.clone(), first_patience, 0, CopyPosition::default())

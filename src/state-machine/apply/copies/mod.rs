@@ -13,7 +13,7 @@ mod content;
 mod record;
 mod zookie_history;
 
-use quorate_core::model::{StoreId, StoreRecord, SuspensionTerms, TimestampMs};
+use quorate_core::model::{Revision, StoreId, StoreRecord, SuspensionTerms, TimestampMs};
 use quorate_core::mutant::Mutant;
 use quorate_storage::store::{StateBatch, StateStore, StoreError};
 pub use record::{CopyPhase, CopyRecord, CopySummary, Following, FrozenPosition};
@@ -132,6 +132,9 @@ impl<S: StateStore> CopyEdit<'_, '_, '_, S> {
                     state => return Ok(Outcome::Refused(Refusal::StoreNotOpen(state))),
                 };
                 if phase == CopyPhase::Clearing && !is_move {
+                    if self.cached.sources.has_sources(self.store) {
+                        return Ok(refused(CopyRefusal::HasSources));
+                    }
                     self.set_state(StoreState::Receiving)?;
                     super::jobs::discard_before_fill(self.batch, &mut self.cached.jobs, self.context, self.store)?;
                 }
@@ -255,7 +258,12 @@ impl<S: StateStore> CopyEdit<'_, '_, '_, S> {
             record.promotions.push(FrozenPosition { position, local_index, promoted_at: at });
             record.promotions.drain(..record.promotions.len().saturating_sub(PROMOTIONS));
         }
-        (record.promoted_at, record.max_silence_ms, record.current_at) = (at, None, TimestampMs(0));
+        // A store that was only read-only for a while still has its own changes since the promotion before.
+        let was_migrated = record.following.is_some() || record.current_at > TimestampMs(0);
+        if was_migrated || record.promoted_at == Revision::ZERO {
+            record.promoted_at = at;
+        }
+        (record.max_silence_ms, record.current_at) = (None, TimestampMs(0));
         record.set_read_only(self.batch, self.store, None)?;
         bounds::set_limit(self.batch, &mut self.cached.sources, self.context, self.store, 0)?;
         self.drop_position()?;

@@ -135,6 +135,13 @@ impl ZookieHistory {
         self.copy.position().map(|(position, _)| position.store)
     }
 
+    /// Whether the store follows this store, or did so until a promotion.
+    pub fn has_copied(&self, lineage: Lineage, store: StoreId) -> bool {
+        let promotions = self.copy.promotions.iter().filter(|frozen| frozen.promoted_at > self.filled_at);
+        let mut positions = promotions.map(|frozen| frozen.position).chain(self.copy.position().map(|(it, _)| it));
+        positions.any(|position| (position.lineage, position.store) == (lineage, store))
+    }
+
     /// What the data includes of other clusters, each with the index of this cluster from which on it does. Of two items about
     /// one cluster, the later one counts.
     pub fn included(&self) -> Vec<(IncludedHistory, Revision)> {

@@ -41,6 +41,10 @@ impl SourceTable {
         self.by_store.iter().flat_map(of).collect()
     }
 
+    pub(in crate::apply) fn has_sources(&self, store: StoreId) -> bool {
+        self.by_store.contains_key(&store)
+    }
+
     /// The source that owns a relation.
     pub(super) fn owner(&self, store: StoreId, object_type: &str, relation: &str) -> Option<&SourceName> {
         self.by_store.get(&store)?.get(object_type)?.get(relation)
