@@ -169,6 +169,11 @@ impl RequireKey {
         if others.is_empty() || has(&needed) { needed } else { others.iter().copied().find(has).unwrap_or(needed) }
     }
 
+    fn is_wait_of_writer(&self, headers: &HeaderMap, method: Option<&Method>) -> bool {
+        let has = |scope: &Scope| self.keyring.admit(bearer(headers), *scope).is_ok();
+        method.is_some_and(|method| method.waits_for_write() && method.other_scopes().iter().any(has))
+    }
+
     /// Checks that a request with these headers may make a call, and returns the holder of its key.
     fn admit(
         &self,
@@ -180,7 +185,11 @@ impl RequireKey {
             Ok(holder) => {
                 let in_stores =
                     if method.is_some_and(Method::is_of_one_store) { Ok(()) } else { holder.require_all_stores() };
-                let Err(error) = in_stores.and_then(|()| key_binding::admit(&holder.binding, method)) else {
+                let in_binding = || match key_binding::admit(&holder.binding, method) {
+                    Err(_) if self.is_wait_of_writer(headers, method) => Ok(()),
+                    admitted => admitted,
+                };
+                let Err(error) = in_stores.and_then(|()| in_binding()) else {
                     return Ok(holder);
                 };
                 (Some(holder.name), holder.token, error)
@@ -422,6 +431,28 @@ mod tests {
         assert_eq!(admit("/authzed.api.v1.PermissionsService/WriteRelationships"), Ok(()));
         for other in ["authzed.api.v1.SchemaService/WriteSchema", "quorate.v1.ClusterService/Remove", "no/such"] {
             assert_eq!(admit(&format!("/{other}")), Err(Code::PermissionDenied), "{other}");
+        }
+    }
+
+    #[test]
+    fn a_key_that_may_write_can_wait_whatever_its_calls_are() {
+        const CHECKS: &str = "only.read.calls = [\"CheckPermission\"]\n";
+        for (scopes, limits, may_wait) in [
+            (&[Scope::Write][..], "only.write.calls = [\"WriteRelationships\"]\n", true),
+            (&[Scope::Read, Scope::Write], CHECKS, true),
+            (&[Scope::Read], CHECKS, false),
+        ] {
+            let file = tempfile::NamedTempFile::new().expect("a file");
+            let (secret, entry) = KeyEntry::generate("limited", scopes);
+            std::fs::write(file.path(), entry.to_toml() + limits).expect("writable");
+            let keyring = Arc::new(Keyring::new::<&str>(&[], Some(file.path().to_owned())).expect("one key"));
+            let key = RequireKey::new(keyring, Quotas::default(), Recorder::off());
+            let request = request(Some(&format!("Bearer {secret}")));
+            let admits = |call: &str| {
+                key.admit(&Extensions::new(), request.headers(), Method::at(&format!("/quorate.v1.{call}"))).is_ok()
+            };
+            let admitted = ["EdgeService/WaitEnforced", "JobService/WaitForJob", "JobService/ListJobs"].map(admits);
+            assert_eq!(admitted, [may_wait, may_wait, false], "{scopes:?}");
         }
     }
 

@@ -106,6 +106,11 @@ impl Method {
         }
     }
 
+    /// Whether the call only waits for a write, so that no key that may write needs it among its calls.
+    pub(crate) fn waits_for_write(&self) -> bool {
+        self.has(Property::AnyWriter)
+    }
+
     /// Whether a key that is bound to relations can make the call.
     pub(crate) fn admits_relations(&self) -> bool {
         self.has(Property::Relations) || self.type_rule == TypeRule::NoObjects

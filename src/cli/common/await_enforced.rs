@@ -253,6 +253,8 @@ async fn wait(connection: &ConnectionArgs, zookie: &str) -> Result<WaitEnforcedR
             note(format_args!("the change is written, at {zookie}; waiting for {}", awaited(&found)));
             max_node_wait = Duration::from_millis(found.max_node_wait_ms);
         }
+        // The writes before the wait may have used up the key's rate.
+        Err(failure) if failure.reason() == Some("RATE_LIMITED") => tokio::time::sleep(first_wait).await,
         // The time may have been too short; any other error comes again.
         Err(_) => {}
     }

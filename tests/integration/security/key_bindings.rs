@@ -110,6 +110,29 @@ async fn cluster_with(file: &Path, size: usize) -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deletion_in_steps_that_exceeds_its_key_deletes_nothing() {
+    let home = TempDir::new().unwrap();
+    let file = home.path().join("keys.toml");
+    let docs = create(&file, "docs --scope read,write --only-type write=document").await;
+    let cluster = cluster_with(&file, 1).await;
+    let with_bans = SCHEMA.replace("= viewer + parent->viewer", "= viewer - banned\n relation banned: user");
+    cluster.client(0).write_schema(&with_bans).await.expect("valid");
+    for part in 0..2 {
+        let grants = (0..1_000).map(|n| touch(&format!("document:d{part}-{n}#viewer@user:tom")));
+        cluster.client(0).write(grants).await.expect("valid");
+    }
+    cluster.client(0).write([touch("payment:a#viewer@user:tom")]).await.expect("valid");
+    let delete = async |flags: &str| {
+        let node = &cluster.nodes[0].client_address;
+        let line = format!("relationship delete {flags} --in-steps --yes --endpoint {node} --key {docs}");
+        let ran = run(&line.split(' ').collect::<Vec<_>>(), SETTLE_LIMIT).await;
+        (ran.code, cluster.client(0).read(filter("document"), fully()).await.expect("it answers").0.len())
+    };
+    assert_eq!(delete("--subject-type user --subject-id tom").await, (Some(1), 2_000));
+    assert_eq!(delete("--resource-type document").await, (Some(0), 0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_for_documents_neither_grants_nor_reads_payments_in_any_protocol() {
     let home = TempDir::new().unwrap();
     let file = home.path().join("keys.toml");

@@ -131,6 +131,17 @@ pub(super) fn step_of(request: DeleteRelationshipsRequest) -> DeleteRelationship
     DeleteRelationshipsRequest { optional_limit: STEP, optional_allow_partial_deletions: true, ..request }
 }
 
+/// Fails if the key may not make a deletion, of whose matches a job could delete a part. The preconditions contradict each other.
+async fn require_permission(cluster: &Connection, deletion: &DeleteRelationshipsRequest) -> Result<(), Failure> {
+    let condition = |it: Operation| Precondition { operation: it.into(), filter: deletion.relationship_filter.clone() };
+    let optional_preconditions = [Operation::MustMatch, Operation::MustNotMatch].map(condition).to_vec();
+    let request = DeleteRelationshipsRequest { optional_preconditions, ..deletion.clone() };
+    match cluster.read(async |node| node.permissions().delete_relationships(request.clone()).await).await {
+        Err(error) if error.code() == tonic::Code::PermissionDenied => Err(error.into()),
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
 /// Deletes the matches of `filters` as a job, if several writes would otherwise lift a ban before its grant is gone. Returns their
 /// number. The filters must be sent afterwards.
 pub(super) async fn delete_as_job(
@@ -180,6 +191,7 @@ pub(super) async fn delete(
     let mut number = 0;
     let filters: Vec<RelationshipFilter> = request.relationship_filter.iter().cloned().collect();
     if request.optional_allow_partial_deletions {
+        require_permission(steps, &request).await?;
         count = delete_as_job(steps, &filters, written, asked_to_stop.as_mut()).await?;
     }
     let mut bar = progress(None);
