@@ -48,8 +48,8 @@ def filtered_rows[Rows](operands: Sequence[set[Rows]], *, is_or: bool, is_not: b
     rows = set[Rows]().union(*operands)
     if rows and (is_not or is_or and any(it != rows for it in operands)):
         raise InvalidRequest(
-            "a filter below OR or NOT would select forbidden rows: combine it only by AND, or give each branch of the OR a filter "
-            "for the same model"
+            "a filter below OR or NOT could select forbidden rows: combine it only by AND, give each branch of the OR a filter "
+            "for the same model, or fetch the ids of the inner query first"
         )
     return rows
 
