@@ -94,7 +94,7 @@ fn restored(state: &dyn KeyValues, id: StoreId) -> Result<Option<RestoredStore>,
 fn before_restore(asked: &str, restored: RestoredStore) -> Error {
     let earliest = restored.time.to_rfc3339();
     let message = format!(
-        "the state at {asked} is not known: this store was restored from a backup or moved here, and its history begins at \
+        "the state at {asked} is not known: this store was restored, moved here or refilled, and its history begins at \
          {earliest} (index {}); name a later state, or query the original store in the backup",
         restored.completed_at
     );

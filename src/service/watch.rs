@@ -159,6 +159,7 @@ impl WatchService {
                 (WatchStart::Now | WatchStart::After(_), _) => (view.revision(), None),
             };
             // If the start is too old, the call fails at once, and not the stream.
+            quorate_consistency::require_complete(self.backend.views()?.key_values(), store, from)?;
             let source = Arc::clone(&changes);
             self.backend.pool.run(call.deadline, move || source.changes(store, from, 1).map(drop)).await?;
             let stream_limits = self.backend.stream_limits(call, "continue after the last token");

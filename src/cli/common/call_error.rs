@@ -98,8 +98,8 @@ fn with_command(failure: Failure, code: Code, reason: Option<&str>) -> Failure {
         }
         (_, Some("UNKNOWN_SOURCE")) => ("", "connect sources register MAPPING", "creates a source"),
         (_, Some("UNKNOWN_SCHEMA_VERSION")) => ("", "schema versions", "shows the existing versions"),
-        // The message about an unknown node or key says what to do.
-        (Code::NotFound, _) if !matches!(reason, Some("UNKNOWN_NODE" | "UNKNOWN_KEY")) => {
+        // The message about an unknown node, key or job says what to do.
+        (Code::NotFound, _) if !matches!(reason, Some("UNKNOWN_NODE" | "UNKNOWN_KEY" | "UNKNOWN_JOB")) => {
             ("is there a schema? ", "schema write FILE", "writes one")
         }
         _ => return failure.hint_at_look_alike(),

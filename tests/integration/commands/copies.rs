@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
+use crate::harness::wire::authzed::{WatchRequest, ZedToken};
 use crate::harness::{
     Cluster, KEY, Proxy, Ran, SCHEMA, Settings, binary, copy_directory, eventually, put_back, run_command, touch,
 };
@@ -218,10 +219,11 @@ async fn a_failback_needs_the_sources_removed_and_finds_a_revocation_before_any_
         regions.change(line).await;
     }
     done(refill("").await);
-    let watch = format!("watch --zookie {}", revoked["zookie"].as_str().unwrap());
-    let watched = run_command(regions.command(&regions.primary, &watch), LIMIT).await;
-    failed(&watched, "its history begins at");
-    assert!(!watched.out.contains("user:ann"), "a watch shows no state of the refill: {watched:?}");
+    // An output takes a new snapshot only if the call itself fails.
+    let before = ZedToken { token: revoked["zookie"].as_str().unwrap().to_owned() };
+    let watch = WatchRequest { optional_start_cursor: Some(before), ..WatchRequest::default() };
+    let refused = regions.primary.client(0).watches.watch(watch).await.expect_err("it would show the refill");
+    assert!(refused.message().contains("its history begins at"), "{refused}");
     for cluster in [&regions.primary, &regions.copy] {
         assert_eq!(
             (regions.views_at(cluster, "ann").await, regions.views_at(cluster, "bob").await),

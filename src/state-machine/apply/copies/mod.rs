@@ -139,6 +139,7 @@ impl<S: StateStore> CopyEdit<'_, '_, '_, S> {
                     super::jobs::discard_before_fill(self.batch, &mut self.cached.jobs, self.context, self.store)?;
                 }
                 self.drop_position()?;
+                self.record.promoted_at = Revision::ZERO;
                 origin.record(self.batch, (self.store, self.context.at), is_move)?;
                 let (history, is_of_primary) = (&mut self.cached.suspensions, SuspensionTerms::is_of_primary);
                 content::end_suspensions(self.batch, history, self.context, self.store, is_of_primary)?;

@@ -69,7 +69,7 @@ pub struct CopyRecord {
     pub read_only_at: Option<TimestampMs>,
     /// The newest at the end.
     pub promotions: Vec<FrozenPosition>,
-    /// The entry of the first promotion since the last migration, whether or not it froze a position; 0 if there was none.
+    /// The entry of the first promotion since the last migration or fill, whether or not it froze a position; 0 if there was none.
     pub promoted_at: Revision,
 }
 

@@ -137,6 +137,20 @@ fn an_incomplete_copy_is_opened_only_by_force_and_then_freezes_no_position() {
 }
 
 #[test]
+fn the_own_changes_of_a_store_begin_at_its_first_promotion_after_a_fill() {
+    let promote = || alter(StoreAlteration::Promote);
+    let forced = || CommandBody::from(ChangeCopy { store: STORE, change: CopyChange::PromoteAnyway });
+    let promoted = || [complete(), vec![promote()]].concat();
+    let first = promoted().len() as u64;
+    let (read_only, refill) = (filling()[1..2].to_vec(), filling()[1..].to_vec());
+    for (between, last, expected) in [(read_only, promote(), first), (refill, forced(), first + 5)] {
+        let (refusals, state, _dir) = run([promoted(), between].concat(), vec![last]);
+        let history = crate::ZookieHistory::read(&*state, STORE).unwrap();
+        assert_eq!((refusals, history.promoted_at()), (vec![None], Some(Revision::new(expected))));
+    }
+}
+
+#[test]
 fn only_the_end_of_a_split_transaction_opens_its_gate() {
     let TupleKey { resource, relation, .. } = key(1, 1);
     let gate = vec![quorate_core::model::TypeRelation { object_type: resource.object_type, relation }];

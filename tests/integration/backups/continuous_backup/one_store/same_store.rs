@@ -196,7 +196,7 @@ async fn queries_about_states_before_the_copy_was_complete_are_refused() {
     }
     for line in lines {
         let refused = ran(&site.cluster, &line).await;
-        assert!(refused.code == Some(1) && refused.err.contains("was restored from a backup"), "{line}: {refused:?}");
+        assert!(refused.code == Some(1) && refused.err.contains("this store was restored"), "{line}: {refused:?}");
     }
     let complete = restored.json()["zookie"].as_str().expect("a zookie").to_owned();
     for state in [format!("--at {}", now().await), format!("--consistency exact --zookie {complete}")] {
