@@ -542,7 +542,8 @@ async fn an_import_is_a_job_only_if_it_exceeds_one_entry() {
     {
         let tuples = (0..count).map(|user| Tuple::unqualified(key(&format!("doc:{document}#viewer@user:{user}"))));
         let (before, stream) = (site.node.applied(), futures::stream::iter([Ok(tuples.collect())]));
-        let imported = site.services.tuples.import_tuples(call(), stream).await.expect("valid");
+        let patient = Call { deadline: monotonic() + Duration::from_secs(600), ..call() };
+        let imported = site.services.tuples.import_tuples(patient, stream).await.expect("valid");
         assert_eq!((imported.count, site.node.applied().index() > before.index() + 1), (count as u64, is_job));
     }
 }

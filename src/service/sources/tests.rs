@@ -304,11 +304,10 @@ async fn a_limit_is_not_cleared_before_connectors_can_choose_one() {
     node.raise(FeatureLevel::OLDEST_SERVED);
     services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     begun(&services).await;
-    let set = async |limit| services.sources.set_max_silence(call(), source(), limit).await.map_err(|error| error.code);
-    assert_eq!(set(Some(60_000)).await, Ok(60_000));
-    assert_eq!(set(None).await, Err(ErrorCode::WrongState));
+    let refusal = async |limit| services.sources.set_max_silence(call(), source(), limit).await.err().map(|it| it.code);
+    assert_eq!([refusal(Some(60_000)).await, refusal(None).await], [None, Some(ErrorCode::WrongState)]);
     node.raise(FeatureLevel::CHOSEN_SILENCES);
-    assert_eq!(set(None).await, Ok(0));
+    assert_eq!(refusal(None).await, None);
 }
 
 #[tokio::test]

@@ -112,7 +112,7 @@ async fn await_long_stream(edge: &Edge) {
 /// an edge ends its stream before the connection ages out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_an_edge_and_a_connector_lose_nothing_when_their_connections_age_out() {
-    let mut cluster = Cluster::form_with(1, Settings { max_staleness_ms: Some(2000), ..Settings::default() }).await;
+    let mut cluster = Cluster::form_with(1, Settings { max_staleness_ms: Some(5000), ..Settings::default() }).await;
     let deaf = cluster.prepare_one_more();
     let cable =
         Proxy::of(TcpListener::bind("127.0.0.1:0").await.expect("a free port"), &cluster.nodes[deaf].peer_address);

@@ -8,10 +8,11 @@ const SHARES: u32 = 4;
 static MACHINE: Semaphore = Semaphore::const_new(SHARES as usize);
 
 /// The modules whose tests are about load or timing, and so have the machine to themselves.
-const ALONE: [&str; 16] = [
+const ALONE: [&str; 17] = [
     "cluster::leader_failover",
     "cluster::members",
     "cluster::slow_leader",
+    "consistency::defaults",
     "consistency::local_reads",
     "consistency::staleness",
     "cost",
