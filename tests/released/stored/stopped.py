@@ -4,6 +4,7 @@ import json
 import shutil
 from typing import Any
 
+from harness.cluster import KEY
 from harness.processes import wait_for
 from nodes import PATIENCE, Nodes, Site, assert_same
 
@@ -33,6 +34,13 @@ definition page {
   attribute hidden: bool = true
   permission read = reader - hidden
 }"""
+ORGS = """definition user {}
+definition org {
+  relation member: user
+  relation staff: user
+  relation banned: user
+  permission enter = member + staff - banned
+}"""
 # A release that stores something new adds it to `write`, and a query here.
 QUERIES = """permission check report:t read user:ann
 permission check report:t read user:bea
@@ -57,7 +65,16 @@ store list --json
 --store fifth permission check page:a read user:ann
 --store fifth permission check page:b read user:ann
 --store sixth permission check doc:a viewer user:sam
---store sixth permission check doc:gone viewer user:sam"""
+--store sixth permission check doc:gone viewer user:sam
+key list --cluster --json
+--store seventh relationship log org:moved --json
+--store seventh permission check org:set enter user:ann
+--store seventh permission check org:set enter user:bob
+--store seventh permission check org:job enter user:u1
+--store seventh permission check org:job enter user:u2
+--store seventh subject list --json
+--store twin permission check org:job enter user:u2
+--store twin permission check org:moved enter user:tom"""
 
 
 def answer(nodes: Nodes, number: int, query: str) -> str:
@@ -65,6 +82,31 @@ def answer(nodes: Nodes, number: int, query: str) -> str:
     ran = nodes.attempt(number, *query.split())
     assert ran.returncode in (0, 3), f"{query}: exit code {ran.returncode}: {ran.stderr}"
     return next((line for line in ran.stdout.splitlines() if not line.isupper()), "")
+
+
+def write_level_17(nodes: Nodes) -> None:
+    """Cluster keys, a deleted store's name, actors, a moved and a set relation, a job, and a read-only copy with a position."""
+    site = nodes.site
+    for store in "seventh", "twin", "deleted":
+        nodes.command(0, "store", "create", store)
+    nodes.command(0, "store", "delete", "deleted", "--yes")
+    for key in "kept", "removed":
+        nodes.command(0, "key", "create", key, "--cluster", "--scope=write", "--only-relation=org#staff", "--only-store=seventh")
+    nodes.command(0, "key", "remove", "removed", "--cluster")
+    lines = ["org:job#banned@user:u1", *(f"org:job#staff@user:u{at}" for at in range(1_100))]
+    for command in (
+        f"schema write {site.write('schema.zed', ORGS)}",
+        "relationship touch org:moved#member@user:tom --actor=hr --reason=hired",
+        "relationship move org member --to=staff",
+        "relationship set org:set staff user:ann",
+        "relationship set org:set staff user:bob",
+        f"relationship import {site.write('job.txt', '\n'.join(lines))}",
+        "subject suspend user:tom --actor=hr --reason=left",
+    ):
+        nodes.command(0, *command.split(), "--store=seventh")
+    nodes.command(0, "store", "read-only", "twin", "--max-silence=off")
+    primary = [f"--from=127.0.0.1:{nodes.clients[0]}", f"--from-key={KEY}", "--from-store=seventh"]
+    nodes.command(0, "migrate", "from-spicedb", *primary, f"--state={site.home}/migration.json", "--store=twin")
 
 
 def write(site: Site) -> None:
@@ -99,6 +141,8 @@ def write(site: Site) -> None:
     run("fourth", "subject", "suspend", "user:tom", "--reason=token stolen")
     touch("sixth", "doc:a#viewer@user:sam doc:gone#viewer@user:sam")
     run("sixth", "relationship", "delete", "--resource-type=doc", "--resource-id=gone", "--yes")
+
+    write_level_17(nodes)
 
     def await_backup() -> None:
         index = nodes.status()["applied_index"]
@@ -135,8 +179,9 @@ def check_answers(nodes: Nodes, answers: list[list[str]], is_new_cluster: bool) 
     for at, (query, recorded) in enumerate(answers):
         found = answer(nodes, at % len(nodes.numbers), query)
         if recorded.startswith("{"):
-            # A zookie names its cluster.
-            fields = {name: value for name, value in json.loads(recorded).items() if not (is_new_cluster and name == "zookie")}
+            # A zookie names its cluster, and nodes observe the use of keys since their start.
+            changing = {"observed_since", "zookie"} if is_new_cluster else {"observed_since"}
+            fields = {name: value for name, value in json.loads(recorded).items() if name not in changing}
             is_same = includes(json.loads(found), fields)
         else:
             is_same = found.split() == recorded.split()
