@@ -185,8 +185,10 @@ impl RequireKey {
             Ok(holder) => {
                 let in_stores =
                     if method.is_some_and(Method::is_of_one_store) { Ok(()) } else { holder.require_all_stores() };
+                let may_make = |export: &Method| key_binding::admit(&holder.binding, Some(export)).is_ok();
                 let in_binding = || match key_binding::admit(&holder.binding, method) {
                     Err(_) if self.is_wait_of_writer(headers, method) => Ok(()),
+                    Err(_) if method.is_some_and(|method| method.needed_by().any(may_make)) => Ok(()),
                     admitted => admitted,
                 };
                 let Err(error) = in_stores.and_then(|()| in_binding()) else {
@@ -435,12 +437,15 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_may_write_can_wait_whatever_its_calls_are() {
+    fn a_writer_can_wait_and_an_exporter_can_list_gates_whatever_their_calls_are() {
         const CHECKS: &str = "only.read.calls = [\"CheckPermission\"]\n";
-        for (scopes, limits, may_wait) in [
-            (&[Scope::Write][..], "only.write.calls = [\"WriteRelationships\"]\n", true),
-            (&[Scope::Read, Scope::Write], CHECKS, true),
-            (&[Scope::Read], CHECKS, false),
+        for (scopes, limits, may_wait, may_list) in [
+            (&[Scope::Write][..], "only.write.calls = [\"WriteRelationships\"]\n", true, false),
+            (&[Scope::Read, Scope::Write], CHECKS, true, false),
+            (&[Scope::Read], CHECKS, false, false),
+            (&[Scope::Read], "only.read.calls = [\"ExportBulkRelationships\"]\n", false, true),
+            (&[Scope::Read], "only.read.calls = [\"Watch\"]\n", false, true),
+            (&[Scope::Read], "only.read.calls = [\"ReadChanges\"]\n", false, true),
         ] {
             let file = tempfile::NamedTempFile::new().expect("a file");
             let (secret, entry) = KeyEntry::generate("limited", scopes);
@@ -452,7 +457,7 @@ mod tests {
                 key.admit(&Extensions::new(), request.headers(), Method::at(&format!("/quorate.v1.{call}"))).is_ok()
             };
             let admitted = ["EdgeService/WaitEnforced", "JobService/WaitForJob", "JobService/ListJobs"].map(admits);
-            assert_eq!(admitted, [may_wait, may_wait, false], "{scopes:?}");
+            assert_eq!(admitted, [may_wait, may_wait, may_list], "{scopes:?}, {limits}");
         }
     }
 

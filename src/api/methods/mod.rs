@@ -111,6 +111,12 @@ impl Method {
         self.has(Property::AnyWriter)
     }
 
+    /// The exports that need this call, so that a key with one of them among its calls may make this call too.
+    pub(crate) fn needed_by(&self) -> impl Iterator<Item = &'static Self> {
+        let is_needed = self.has(Property::AnyExporter);
+        Self::all().filter(move |other| is_needed && other.has(Property::Exports))
+    }
+
     /// Whether a key that is bound to relations can make the call.
     pub(crate) fn admits_relations(&self) -> bool {
         self.has(Property::Relations) || self.type_rule == TypeRule::NoObjects

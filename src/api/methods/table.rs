@@ -10,9 +10,9 @@ use quorate_runtime::security::Scope::{self, Admin, Backup, Connect, Edge, Read,
 use self::CallKind::{Evaluated, Follow, Import, Reports, Watch};
 use self::Extent::{Cluster, Store};
 use self::Property::{
-    AlsoReads, AlsoWrites, AnyState, AnyWriter, Await, Compiles, Contextual, CopiesSuspensions, DecidesNothing,
-    Evaluates, Idempotency, Kind, Lookup, ManyChecks, MayShorten, NewId, NoSchema, NoSnapshot, OneCheck, Page, Past,
-    ReadOnly, Relations, Repeatable, Short, TupleWrite, Unlogged, Unsampled, Version, WriteTimes,
+    AlsoReads, AlsoWrites, AnyExporter, AnyState, AnyWriter, Await, Compiles, Contextual, CopiesSuspensions,
+    DecidesNothing, Evaluates, Exports, Idempotency, Kind, Lookup, ManyChecks, MayShorten, NewId, NoSchema, NoSnapshot,
+    OneCheck, Page, Past, ReadOnly, Relations, Repeatable, Short, TupleWrite, Unlogged, Unsampled, Version, WriteTimes,
 };
 use self::TypeRule::{AllTypes, NoObjects, Obeys};
 
@@ -94,6 +94,10 @@ pub(crate) enum Property {
     CopiesSuspensions,
     /// The call tells what `quorate-await` tells about a write, so any key that can await a write may make it.
     AnyWriter,
+    /// The call returns a whole state, or its changes, from which a client can make a copy.
+    Exports,
+    /// The call tells which states must not be copied, so any key that can make a call with `Exports` may make it.
+    AnyExporter,
     /// The call is about settings or history, so it may read a sealed store.
     AnyState,
     /// The call evaluates permissions, although its kind and its limits are not those of a check.
@@ -132,7 +136,7 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("LookupResources", Read, Store, Obeys, &[Lookup, Kind(Evaluated), Contextual, Version, Past, Short]),
         ("LookupSubjects", Read, Store, Obeys, &[Lookup, Kind(Evaluated), Contextual, Version, Past, Short]),
         ("ReadRelationships", Read, Store, Obeys, &[Page, Past]),
-        ("ExportBulkRelationships", Read, Store, Obeys, &[Past, Unsampled]),
+        ("ExportBulkRelationships", Read, Store, Obeys, &[Exports, Past, Unsampled]),
         ("WriteRelationships", Write, Store, Obeys, &[Relations, TupleWrite, Version, Await, Idempotency, Short]),
         ("DeleteRelationships", Write, Store, Obeys, &[Relations, TupleWrite, Await, Idempotency]),
         ("ImportBulkRelationships", Write, Store, Obeys, &[Relations, Kind(Import), Await]),
@@ -146,10 +150,10 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("WriteSchema", Schema, Store, AllTypes, &[Await, Idempotency, Compiles]),
     ]),
     ("authzed.api.v1.WatchService", &[
-        ("Watch", Read, Store, Obeys, &[Kind(Watch), Unsampled]),
+        ("Watch", Read, Store, Obeys, &[Kind(Watch), Exports, Unsampled]),
     ]),
     ("authzed.api.v1.ExperimentalService", &[
-        ("BulkExportRelationships", Read, Store, Obeys, &[Past, Unsampled]),
+        ("BulkExportRelationships", Read, Store, Obeys, &[Exports, Past, Unsampled]),
         ("BulkCheckPermission", Read, Store, Obeys, &[ManyChecks, Kind(Evaluated), Contextual, Version, Past]),
         ("ExperimentalReflectSchema", Read, Store, NoObjects, &[Version, Past]),
         ("ExperimentalComputablePermissions", Read, Store, NoObjects, &[Version, Past]),
@@ -168,7 +172,7 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("ListObjects", Read, Store, Obeys, &[Lookup, Kind(Evaluated), Short]),
         ("StreamedListObjects", Read, Store, Obeys, &[Lookup, Kind(Evaluated)]),
         ("ListUsers", Read, Store, Obeys, &[Lookup, Kind(Evaluated), Short]),
-        ("ReadChanges", Read, Store, Obeys, &[Unsampled, NoSnapshot]),
+        ("ReadChanges", Read, Store, Obeys, &[Exports, Unsampled, NoSnapshot]),
         ("ReadAuthorizationModel", Read, Store, NoObjects, &[]),
         ("ReadAuthorizationModels", Read, Store, NoObjects, &[]),
         ("ReadAssertions", Read, Store, AllTypes, &[]),
@@ -204,7 +208,7 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("StageChanges", Write, Store, Obeys, &[Relations, Repeatable]),
         ("AbandonJob", Write, Store, Obeys, &[Relations, DecidesNothing, Repeatable]),
         ("WaitForJob", Read, Store, NoObjects, &[AnyWriter, AnyState]),
-        ("ListJobs", Read, Store, NoObjects, &[AnyState]),
+        ("ListJobs", Read, Store, NoObjects, &[AnyExporter, AnyState]),
     ]),
     ("quorate.v1.HistoryService", &[
         ("ReadRelationshipLog", Read, Store, Obeys, &[Past, Unsampled, AnyState]),

@@ -4,8 +4,6 @@
 
 mod unknown_values;
 
-use std::time::Duration;
-
 use futures::stream::{BoxStream, StreamExt as _, TryStreamExt as _};
 use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::complete_store::require_complete;
@@ -165,7 +163,7 @@ pub(super) async fn run(connection: &ConnectionArgs, mut args: ReadArgs) -> Resu
     listing.finish()?;
     if args.all {
         let store = connection.open(DEFAULT_TIMEOUT)?;
-        if Gates::contain(&store, Duration::ZERO, zookie.as_deref().unwrap_or_default()).await.unwrap_or_default() {
+        if Gates::contain(&store, DEFAULT_TIMEOUT, zookie.as_deref().unwrap_or_default()).await? {
             return Err(Failure::new(
                 "the list is of a state in which a job had written only some of its restrictions",
             )
