@@ -11,7 +11,7 @@ OMITTED_TABLES = re.compile(r"Quorate (items/s|first)|well-behaved client.*")
 ROWS = {
     "counts": re.compile(r"(?!.*three nodes)"),
     "measured": re.compile(
-        r"direct viewer($|, fully)|through 3 groups|one of 81|50 in a bulk|lookup of (10|1,000) resources"
+        r"direct viewer($|, fully|, from)|through 3 groups|one of 81|50 in a bulk|lookup of (10|1,000) resources"
         r"|who can view|write of 100|mix with|loading|memory of each process after|on the disk.*loaded"
     ),
     "beyond-memory": re.compile(

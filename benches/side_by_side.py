@@ -1,6 +1,7 @@
 """Compares Quorate with SpiceDB and OpenFGA in one run: three nodes of Quorate, one SpiceDB and one OpenFGA with their
 caches on and a Postgres each, all on the same disk. The same load generator (`quorate bench`) drives each in turn, one
-level of load after the other. Beside a peer, the time of a row is split into alternating rounds (see rounds.py).
+level of load after the other. A read names no consistency, unless its row says so.
+Beside a peer, the time of a row is split into alternating rounds (see rounds.py).
 
 The main figure is the servers' processor time per operation. Throughput says less, because the servers share this
 machine with each other and with the generator. The report also has the machine's floors (baselines): an fsync, a round
@@ -54,6 +55,7 @@ CHECKS = [
     ("direct viewer", "--workload flat"),
     ("direct viewer, Zipf", "--workload flat --zipf"),
     ("direct viewer, fully consistent", "--workload flat --consistency full"),
+    ("direct viewer, from the replica", "--workload flat --consistency minimize"),
     ("denied, direct or through 4 groups", "--workload negative"),
     ("through 1 group", "--workload nested-groups --depth 1"),
     ("through 3 groups", "--workload nested-groups --depth 3"),
@@ -90,7 +92,7 @@ OPENFGA = [
 OWN = [
     ("write of 100 relationships", "--workload write --items 100 --clients 16"),
     ("import, 1,000 in each", "--workload import --clients 8"),
-    ("mix with 1 % writes", "--workload mix"),
+    ("mix with 1 % writes", "--workload mix --consistency default"),
     ("own writes read, 1 %", "--workload read-your-writes --writes 1"),
     ("own writes read, 10 %", "--workload read-your-writes --writes 10"),
 ]
@@ -155,6 +157,8 @@ class Bench:
 
     def beside(self, peer, words):
         """The levels of Quorate and of the peer; None where there is no such peer, or it has not enough data."""
+        if "--consistency" not in words:
+            words += " --consistency default"
         if peer not in self.systems or not fits(words, self.tuples(self.systems[peer])):
             return self.run("quorate", words), None
         count = self.arguments.rounds
