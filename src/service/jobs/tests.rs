@@ -602,3 +602,12 @@ async fn a_new_source_need_not_wait_for_the_job_of_a_dead_client() {
     let phase = |job| site.services.jobs.status(STORE, job).expect("known").phase;
     assert_eq!([displaced, other].map(phase), [JobPhase::Discarded, JobPhase::Staging]);
 }
+
+#[tokio::test]
+async fn jobs_of_one_operation_lose_no_ban() {
+    let site = Site::with(&["+doc:a#banned@user:zoe"]).await;
+    let author = quorate_core::model::Author { operation: 7, ..Default::default() };
+    let earlier = crate::with_author(author.clone(), site.staged(&["-doc:a#banned@user:zoe"])).await;
+    crate::with_author(author, site.staged(&["+doc:a#banned@user:zoe", "+doc:a#viewer@user:zoe"])).await;
+    assert_eq!(site.services.jobs.status(STORE, earlier).expect("known").phase, JobPhase::Discarded);
+}

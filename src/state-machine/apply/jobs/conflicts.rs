@@ -35,7 +35,7 @@ impl Reliance<'_> {
             return Ok(());
         }
         for earlier in &mut jobs.jobs {
-            if earlier.id >= job.id || !earlier.is_open() || earlier.source.is_some() || job.shares_operation(earlier) {
+            if earlier.id >= job.id || !earlier.is_open() || earlier.source.is_some() {
                 continue;
             }
             match (self.is_contradicted_by(batch, store, earlier)?, earlier.is_publishing()) {

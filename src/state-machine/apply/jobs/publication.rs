@@ -113,7 +113,7 @@ pub(super) fn record_written<B: StateBatch>(
         let may_revoke = |update: &&TupleUpdate| {
             how != Written::Grants || update.kind == UpdateKind::Delete || !update.tuple.qualifiers.is_empty()
         };
-        if job.source.is_none() && !job.shares_operation(earlier) {
+        if job.source.is_none() {
             earlier.note_superseded(batch, store, written.iter().filter(may_revoke).map(named))?;
         }
     }

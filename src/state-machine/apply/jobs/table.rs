@@ -119,11 +119,6 @@ impl Job {
         matches!(self.state, JobState::Publishing(_))
     }
 
-    /// Whether both jobs are parts of one command, such as the parallel streams of an import.
-    pub(super) fn shares_operation(&self, other: &Self) -> bool {
-        self.author.operation != 0 && self.author.operation == other.author.operation
-    }
-
     /// Whether it is finished, and still has keys in the key-value table.
     pub fn has_leftovers(&self) -> bool {
         !self.is_open() && (self.changes > 0 || self.has_values || self.has_cancellations || self.has_superseded)
