@@ -323,6 +323,13 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi + AdoptionApi> Session<'_,
         let mut looks = tokio::time::interval(CONFIRMATION_POLL_INTERVAL.min(self.lease.heartbeat()));
         looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
+            // If the feature level rises while rows are derived, the rest is a job, which would only stage a request's changes.
+            while self.is_in_job {
+                if stop.is_cancelled() {
+                    return Ok(());
+                }
+                self.maintain().await?;
+            }
             let mut jobs = Vec::new();
             let has_backlog = self.position.is_deriving || self.sweep_cursor.is_some();
             tokio::select! {
