@@ -189,10 +189,10 @@ fn only_the_primary_ends_its_suspensions_until_the_copy_is_promoted() {
     assert_eq!(reasons(complete(), vec![copied(10, &[Some(5)]), promote(), expire()]), "");
     assert_eq!(reasons(complete(), vec![copied(10, &[None]), promote(), resume()]), "");
     // A fill takes over an original from before the store was read-only, and an earlier copy, but no other suspension.
-    for (at, reason, left) in [(0, "the", ""), (0, "here", "here"), (2, "the", "the"), (2, "there", "")] {
+    for (at, reason, left) in [(0, "the", ""), (0, "here", "here"), (3, "the", "the"), (3, "there", "")] {
         let terms = SuspensionTerms { reason: reason.to_owned(), ..own.clone() };
         let mut refilled = filling();
-        refilled.insert(at + 1, local(SuspensionChange::Suspend(Arc::new(terms))));
+        refilled.insert(at, local(SuspensionChange::Suspend(Arc::new(terms))));
         assert_eq!(reasons(refilled.clone(), vec![copied(10, &[None]), copied(11, &[])]), left, "{at} {reason}");
         assert_eq!(reasons(refilled, vec![copied(10, &[Some(5)]), copied(11, &[])]), reason);
     }
