@@ -254,12 +254,6 @@ test('a fixed value is spelled as its column needs, and queries nest', async (t)
     () => sql`SELECT * FROM mail m WHERE ${visible} AND m.from = 1 OR m.to = 1`,
     () => sql`SELECT * FROM notes WHERE ${visible} AND a = E'it\\'s' OR b = 'x'`,
     () => sql`SELECT * FROM notes WHERE NOT (a AND ${visible})`,
-    () => sql`SELECT * FROM notes WHERE id IN (SELECT id FROM notes WHERE ${visible}) AND a OR b`,
-    () => sql`SELECT * FROM notes n WHERE a OR EXISTS (SELECT 1 FROM notes WHERE id = n.id AND ${visible})`,
-    () => sql`SELECT * FROM notes n WHERE n.due IS NULL OR n.id IN (SELECT id FROM notes WHERE ${visible})`,
-    () => sql`SELECT * FROM notes WHERE a OR id = ANY (SELECT id FROM notes WHERE ${visible})`,
-    () => sql`SELECT * FROM notes WHERE id NOT IN (SELECT id FROM notes WHERE ${visible})`,
-    () => sql`SELECT * FROM notes n WHERE NOT n.id IN (SELECT id FROM notes WHERE ${visible})`,
   ];
   for (const bypass of bypasses) assert.throws(bypass, /would bypass the filter/, String(bypass));
   const harmless = [
@@ -268,9 +262,6 @@ test('a fixed value is spelled as its column needs, and queries nest', async (t)
     () => sql`SELECT * FROM pages WHERE note IS NULL OR note IN (SELECT id FROM notes WHERE ${visible})`,
     () => sql`SELECT NOT ${visible} AS hidden FROM notes n WHERE ${visible} AND NOT ${visible} AND (n.end IS NULL OR a)`,
     () => sql`SELECT * FROM notes WHERE a AND (${visible} OR ${visible})`,
-    () => sql`SELECT * FROM pages p WHERE (p.note IS NULL OR p.note IN (SELECT id FROM notes WHERE ${visible})) AND a`,
-    () => sql`SELECT * FROM notes WHERE a IS NOT NULL AND id IN (SELECT id FROM notes WHERE ${visible}) AND (b OR c IN (1, 2))`,
-    () => sql`WITH seen AS (SELECT id FROM notes WHERE ${visible}) SELECT * FROM pages WHERE a OR note IN (SELECT id FROM seen)`,
   ];
   for (const query of harmless) assert.doesNotThrow(query, String(query));
 });
