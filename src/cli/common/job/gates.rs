@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate_convert::Zookie;
 use quorate_wire::quorate::v1::{JobGate, ListJobsRequest};
+use tonic::Code;
 
 use super::client::repeat;
 use crate::call_error::CallError;
@@ -19,9 +20,14 @@ pub struct Gates(Vec<JobGate>);
 impl Gates {
     /// The gates that the history of a store has. Other products, and clusters without jobs, have none.
     pub async fn read(store: &Connection, patience: Duration) -> Result<Self, CallError> {
+        // The key has expired or was removed. A node without jobs answers SCOPE_MISSING, and other products name no reason.
+        let is_key_refused = |error: &CallError| {
+            matches!(error.code(), Code::Unauthenticated | Code::PermissionDenied)
+                && error.reason().is_some_and(|reason| reason != "SCOPE_MISSING")
+        };
         match repeat(store, patience, async |node| node.jobs().list_jobs(ListJobsRequest {}).await).await {
             Ok(listed) => Ok(Self(listed.gates)),
-            Err(error) if error.is_transient() => Err(error),
+            Err(error) if error.is_transient() || is_key_refused(&error) => Err(error),
             Err(_) => Ok(Self::default()),
         }
     }
