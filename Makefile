@@ -30,9 +30,13 @@ test: packages-test
 ## test-slow: clusters under faults, the simulation, the model test, edges, connectors, filters, client packages, deploy/, chaos
 test-slow: packages-test-slow packages-chaos
 	@.ci/parts test-build-all test-sim+test-expensive beside test-clusters then \
-		docs+test-deny+test-model+test-jobs+test-filters beside test-console test-migrate test-deploy test-sdk then \
-		test-stored-data beside test-regions test-copies test-bystanders-sample test-churn-short test-connectors test-move then \
+		docs+test-model+test-jobs+test-filters beside test-console test-migrate test-deploy test-sdk then \
+		test-stored-data beside test-copies test-connectors then \
 		chaos
+
+## test-extended: distant regions, store moves, bystanders, churn and the licences of dependencies. Not in `.ci/run`
+test-extended: packages-test-slow
+	@.ci/parts test-build-all test-deny beside test-regions test-bystanders-sample test-churn-short test-move
 
 # A filter that matches no test must fail.
 unit integration: export TEST_FILTER = $(TEST)

@@ -1,4 +1,4 @@
-# The targets that `make test` and `make test-slow` run. Each can also run alone.
+# The targets that `make test`, `make test-slow` and `make test-extended` run. Each can also run alone.
 
 # A seed, and a filter on the names of rows or cases. The help of each target says what they mean there.
 SEED ?=
@@ -38,7 +38,7 @@ FETCH_NGINX = tests/third-party/gateways $(GATEWAYS) nginx
 CONFORMANCE_TESTS = the_conformance_schemas_are_read the_conformance_schemas_are_compared \
 	cases_of_other_projects_hold files_of_another_project_hold
 
-### Parts of `make test` and `make test-slow`
+### Parts of `make test`, `make test-slow` and `make test-extended`
 
 ## test-format: check the formatting of the Rust sources
 test-format: packages-test

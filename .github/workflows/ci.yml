@@ -14,6 +14,10 @@ concurrency:
 
 jobs:
   test:
+    strategy:
+      fail-fast: false
+      matrix:
+        command: [.ci/run, make test-extended]
     runs-on: ubuntu-24.04
     timeout-minutes: 150
     container:
@@ -29,7 +33,7 @@ jobs:
         with: { node-version: 26 }
       # Also installs micromamba, with which the tests fetch Helm, Compose, a Kubernetes API server and an S3 server.
       - uses: ./.github/actions/python
-      - run: .ci/run
+      - run: ${{ matrix.command }}
         # A hosted runner keeps no build directory.
         env: { CARGO_INCREMENTAL: "0" }
 
