@@ -69,7 +69,8 @@ fn run(
     bodies: Vec<CommandBody>,
 ) -> (Vec<Option<Refusal>>, Arc<RocksStore>, tempfile::TempDir) {
     let count = before.len();
-    let log: Vec<_> = before.into_iter().chain(bodies).zip(1..).map(|(body, index)| entry(index, body)).collect();
+    let at_own_time = |(body, index): (_, u64)| when(1000 + index, index, body);
+    let log: Vec<_> = before.into_iter().chain(bodies).zip(1..).map(at_own_time).collect();
     let [(dir, state), (_other_dir, other)] = [rocks(), rocks()];
     let applied = apply(&state, &log, 1);
     assert_eq!(applied, apply(&other, &log, log.len()));
@@ -189,7 +190,7 @@ fn only_the_primary_ends_its_suspensions_until_the_copy_is_promoted() {
     assert_eq!(reasons(complete(), vec![copied(10, &[Some(5)]), promote(), expire()]), "");
     assert_eq!(reasons(complete(), vec![copied(10, &[None]), promote(), resume()]), "");
     // A fill takes over an original from before the store was read-only, and an earlier copy, but no other suspension.
-    for (at, reason, left) in [(0, "the", ""), (0, "here", "here"), (3, "the", "the"), (3, "there", "")] {
+    for (at, reason, left) in [(1, "the", ""), (1, "here", "here"), (2, "the", "the"), (2, "there", "")] {
         let terms = SuspensionTerms { reason: reason.to_owned(), ..own.clone() };
         let mut refilled = filling();
         refilled.insert(at, local(SuspensionChange::Suspend(Arc::new(terms))));
