@@ -1,4 +1,4 @@
-# Start with `make run` or `make help`. CI runs `make test`, and then `make test-slow`.
+# Start with `make run` or `make help`. CI runs `make test`, `make test-slow` and `make test-extended`.
 # This file has the everyday targets. Its last lines name the files with the others.
 
 # Arguments of `quorate dev`, `mkdocs serve` or the script of a test: make run ARGS="--nodes 5 --no-example"
