@@ -14,7 +14,9 @@ use futures::future::BoxFuture;
 use tokio::task::{JoinError, JoinSet};
 use tokio_util::sync::CancellationToken;
 
-use crate::check::{LocalReads, OperationCounts, Property, Record, RecordError, Settings, Thresholds, verify};
+use crate::check::{
+    LocalReads, OperationCounts, Property, Record, RecordError, ReleasePeriod, Settings, Thresholds, verify,
+};
 use crate::cluster::{Capabilities, Cluster, ClusterError, Plan, Postgres, Regions, SourceLocation};
 use crate::ending::{self, Ending, Logs};
 use crate::history::{FaultKind, FaultRecord, Operation, Outcome, Request, Row, Store};
@@ -296,6 +298,7 @@ async fn perform(options: &Options, ground: &Capabilities, end_load: &Cancellati
         seconds,
         overtime_seconds,
         versions,
+        earlier_release: periods_of_earlier_release(&stage).await,
         not_tested,
         incomplete,
         has_whole_log,
@@ -316,6 +319,17 @@ async fn perform(options: &Options, ground: &Capabilities, end_load: &Cancellati
     let record = record.divided(logs.elsewhere);
     record.write(&options.folder)?;
     Ok(record)
+}
+
+async fn periods_of_earlier_release(stage: &RunContext) -> Vec<ReleasePeriod> {
+    let time_of = |instant| stage.recorder.time_of(instant);
+    let mut periods = Vec::new();
+    for node in 1..=stage.cluster.size() {
+        for (from, until) in stage.cluster.node(node).lock().await.periods_with_other_binary() {
+            periods.push(ReleasePeriod { node, from: time_of(from), until: until.map(time_of) });
+        }
+    }
+    periods
 }
 
 /// Does `work`, unless the user ends the load, or a fault does because the run can no longer be valid.
@@ -368,6 +382,7 @@ fn settings(options: &Options) -> Settings {
         late_packets: 0,
         local_reads: LocalReads { regions: options.regions.local_reads.clone(), ..LocalReads::default() },
         versions: options.versions.clone(),
+        earlier_release: Vec::new(),
         mutant: options.mutant.clone(),
         not_tested: Vec::new(),
         incomplete: None,

@@ -555,6 +555,7 @@ fn settings(seed: u64) -> Settings {
         overtime_seconds: 0,
         local_reads: LocalReads::default(),
         versions: vec![],
+        earlier_release: vec![],
         mutant: None,
         not_tested: vec![],
         incomplete: None,

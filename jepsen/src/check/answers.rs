@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use super::clocks::Clocks;
 use super::qualifiers::decision;
 use super::schema_versions::Schemas;
-use super::{Property, Verdict};
+use super::{Property, ReleasePeriod, Verdict};
 use crate::history::{Answer, Operation, Qualifiers, Relationship, Request, Workload};
 use crate::oracle::{
     ActiveSchemas, DIVIDED, Decision, Rules, State, VERSIONS, decide, members, resources, users, wrong_leaves,
@@ -18,6 +18,7 @@ pub(super) struct Truth<'a> {
     pub(super) state: &'a State,
     pub(super) schemas: &'a Schemas<'a>,
     pub(super) clocks: &'a Clocks,
+    pub(super) earlier_release: &'a [ReleasePeriod],
 }
 
 /// Verdicts on answers.
@@ -232,7 +233,11 @@ impl Truth<'_> {
         find: impl Fn(&State, &Rules) -> BTreeSet<String>,
     ) {
         let versions = self.of_list(asked_for);
-        let Some(right) = self.listed(&operation.request) else {
+        // During a rollout, 1.7.0 lists all that the list's version finds, even what a check denies.
+        let is_earlier = self.earlier_release.iter().any(|period| period.may_have_answered(operation));
+        let is_certain =
+            |right: &BTreeSet<String>| !is_earlier || self.agreed(&versions, &find).as_ref() == Some(right);
+        let Some(right) = self.listed(&operation.request).filter(is_certain) else {
             verdicts.answers.undecided += 1;
             return;
         };
@@ -291,4 +296,42 @@ pub(super) fn who(operation: &Operation) -> String {
     let mode = operation.request.mode().map_or("no", |mode| mode.name());
     let what = if operation.workload == Workload::Edge { "node or edge" } else { "node" };
     format!("{what} {} ({mode} read)", operation.node)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::history::{Mode, Outcome, ReadMetadata, RolloutBy, Store, Update};
+    use crate::oracle::Rollout;
+    use crate::synthetic_record;
+
+    #[test]
+    fn only_an_earlier_release_may_list_a_user_whom_a_check_denies() {
+        let mut state = State::default();
+        state.apply(&[Update::Touch(Relationship::of("memo:plan#reader@user:amy"))]);
+        // Amy is in the share and the memo is not, so the list has version 0 and her check version 1.
+        let rollout = Rollout { name: "41-6b04da1d".to_owned(), version: 1, by: RolloutBy::Subject, share: 180 };
+        let mut schemas = Schemas::of(std::iter::empty());
+        schemas.active_schemas.insert(ActiveSchemas { in_force: 0, rollout: Some(rollout) });
+        let clocks = Clocks::of(&synthetic_record::clean(1, 1));
+        let earlier_release = &[ReleasePeriod { node: 1, from: 10, until: Some(20) }];
+        let truth = Truth { state: &state, schemas: &schemas, clocks: &clocks, earlier_release };
+        for (node, start, violations) in [(1, 15, 0), (1, 5, 1), (1, 25, 1), (2, 15, 1)] {
+            let [kind, id, permission, amy] = ["memo", "plan", "see", "amy"].map(str::to_owned);
+            let operation = Operation {
+                index: 1,
+                process: 1,
+                workload: Workload::Schema,
+                node,
+                store: Store::Default,
+                start,
+                end: start + 1,
+                request: Request::Subjects { mode: Mode::Minimal, kind, id, permission },
+                outcome: Outcome::Ok(Answer::Found { index: Some(1), beside: ReadMetadata::default(), ids: vec![amy] }),
+            };
+            let mut verdicts = Verdicts::new(Property::Answers);
+            truth.verify(&mut verdicts, &operation);
+            assert_eq!(verdicts.answers.violations, violations, "node {node} at {start}");
+        }
+    }
 }

@@ -52,6 +52,6 @@ mod write_order;
 pub use coverage::{OperationCounts, Shortfall, Thresholds};
 pub use history_mutants::{HistoryMutant, mutants_of};
 pub use local_reads::LocalReads;
-pub use run_record::{Record, RecordError, Settings};
+pub use run_record::{Record, RecordError, ReleasePeriod, Settings};
 pub use run_result::{RunResult, Validity, verify};
 pub use verdict::{Anomaly, Property, Verdict};

@@ -16,7 +16,7 @@ use super::schema_versions::{Schemas, Wrong, turn_of};
 use super::suspensions;
 use super::timeline::{Change, FirstSeen, changes};
 use super::unindexed_outcomes::UnindexedOutcome;
-use super::{Property, Record, Verdict};
+use super::{Property, Record, ReleasePeriod, Verdict};
 use crate::history::{LogEntry, Operation, Update, Write};
 use crate::oracle::State;
 
@@ -36,6 +36,7 @@ pub(super) fn check(record: &Record) -> Vec<Verdict> {
         schemas: Schemas::of(changes.values()),
         known: FirstSeen::of(&record.operations),
         clocks: Clocks::of(record),
+        earlier_release: &record.settings.earlier_release,
         changes: &changes,
         doubtful: suspensions::doubtful(record),
         waiting: Vec::new(),
@@ -100,6 +101,7 @@ struct Replay<'a> {
     schemas: Schemas<'a>,
     known: FirstSeen,
     clocks: Clocks,
+    earlier_release: &'a [ReleasePeriod],
     changes: &'a BTreeMap<&'a str, Change<'a>>,
     /// Users whose suspension, or its end, has an unknown outcome.
     doubtful: BTreeSet<&'a str>,
@@ -195,7 +197,12 @@ impl<'a> Replay<'a> {
     }
 
     fn truth(&self) -> Truth<'_> {
-        Truth { state: &self.state, schemas: &self.schemas, clocks: &self.clocks }
+        Truth {
+            state: &self.state,
+            schemas: &self.schemas,
+            clocks: &self.clocks,
+            earlier_release: self.earlier_release,
+        }
     }
 
     /// Whether the right answer is unknown, because it is about a user who may be suspended or not. Counts it then.
@@ -209,9 +216,9 @@ impl<'a> Replay<'a> {
         if self.is_doubtful(operation) {
             return;
         }
-        let Self { state, schemas, clocks, verdicts, of_edges, nodes, .. } = self;
+        let Self { state, schemas, clocks, earlier_release, verdicts, of_edges, nodes, .. } = self;
         let verdicts = if operation.node > *nodes { of_edges } else { verdicts };
-        Truth { state, schemas, clocks }.verify(verdicts, operation);
+        Truth { state, schemas, clocks, earlier_release }.verify(verdicts, operation);
     }
 
     /// Checks that an answer is also right for the present state, from which a later read was answered.

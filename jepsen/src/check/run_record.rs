@@ -52,6 +52,9 @@ pub struct Settings {
     pub local_reads: LocalReads,
     /// The version that the tested binary reports, and its commit.
     pub versions: Vec<(String, String)>,
+    /// When which node ran an earlier release.
+    #[serde(default)]
+    pub earlier_release: Vec<ReleasePeriod>,
     /// The deliberate bug in the binary, if any.
     pub mutant: Option<String>,
     /// What was not tested, because this machine does not allow it.
@@ -69,6 +72,24 @@ pub struct Settings {
     pub endings: Vec<Incident>,
     /// The minimum numbers of operations and faults that a run of this kind needs to be conclusive.
     pub thresholds: Thresholds,
+}
+
+/// A period in which a node ran one release, in nanoseconds since the beginning of the run.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReleasePeriod {
+    pub node: usize,
+    pub from: u64,
+    /// `None` if the period lasted until the end.
+    pub until: Option<u64>,
+}
+
+impl ReleasePeriod {
+    /// Whether that release may have answered the operation.
+    pub(super) fn may_have_answered(&self, operation: &Operation) -> bool {
+        operation.node == self.node
+            && self.from <= operation.end
+            && self.until.is_none_or(|until| operation.start <= until)
+    }
 }
 
 /// The record of a run.

@@ -5,7 +5,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -28,6 +28,8 @@ pub struct Node {
     binary: PathBuf,
     /// The program that it changes to when it is upgraded, or goes back.
     other_binary: Option<PathBuf>,
+    /// When it changed between the two, starting with the first change to the other program.
+    binary_changes: Vec<Instant>,
     namespace: Option<String>,
     mutant: Option<String>,
     clock: Option<Clock>,
@@ -63,6 +65,7 @@ impl Node {
             retired: false,
             binary: parts.binary.to_owned(),
             other_binary: None,
+            binary_changes: Vec::new(),
             namespace: parts.namespace,
             mutant: parts.mutant,
             clock: parts.clock,
@@ -82,7 +85,13 @@ impl Node {
     pub fn change_binary(&mut self) {
         if let Some(other) = &mut self.other_binary {
             std::mem::swap(&mut self.binary, other);
+            self.binary_changes.push(Instant::now());
         }
+    }
+
+    /// When it changed to the other program, each with when it changed back, if it did.
+    pub fn periods_with_other_binary(&self) -> impl Iterator<Item = (Instant, Option<Instant>)> {
+        self.binary_changes.chunks(2).map(|period| (period[0], period.get(1).copied()))
     }
 
     /// The arguments of its program.

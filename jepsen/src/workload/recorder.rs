@@ -55,7 +55,12 @@ impl Recorder {
 
     /// Nanoseconds since the beginning.
     pub fn now(&self) -> u64 {
-        u64::try_from(self.begun.elapsed().as_nanos()).unwrap_or(u64::MAX)
+        self.time_of(Instant::now())
+    }
+
+    /// Nanoseconds from the beginning to an instant; 0 for an earlier instant.
+    pub fn time_of(&self, instant: Instant) -> u64 {
+        u64::try_from(instant.saturating_duration_since(self.begun).as_nanos()).unwrap_or(u64::MAX)
     }
 
     /// Records a request that is about to be sent. Returns the index of the event.
