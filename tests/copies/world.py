@@ -326,8 +326,6 @@ class World:
             flags += " --repeat-revocations"
             changed = {it for entry in uncopied for it in entry.state.relationships ^ copied.relationships}
             self.history.entries.append(Entry(copied.with_revocations(copied, former, changed), "the repetition", is_job=True))
-        else:
-            self.local |= former.suspended - copied.suspended
         self.lost.append(uncopied[-1].zookie)
         self.refill(flags, former)
 
@@ -344,6 +342,7 @@ class World:
     def refill(self, flags: str, former: State | None = None) -> None:
         """Turns the former primary into a copy."""
         before = former or self.history.state
+        self.local |= before.suspended
         (self.copy.folder / f"{self.copy.name}.json").unlink(missing_ok=True)
         self.settled, self.audited = self.history.last, ""
         # Until it is refilled, the former primary answers its own zookies from its own state.
@@ -356,7 +355,7 @@ class World:
         self.expect_newest(self.primary, 0, FULL)
         self.start_migration()
         self.settle()
-        # A suspension that the primary lacks stays local, until an operator ends it.
+        # The former primary's own suspensions stay, until an operator ends it.
         while self.local:
             self.copy.run(f"subject resume user:{self.local.pop()}")
         self.audited = ""

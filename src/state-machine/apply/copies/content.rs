@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_core::model::{
     ObjectRef, Revision, Rollout, SchemaVersionId, StoreId, Suspension, SuspensionHistory, SuspensionScope,
-    SuspensionStart, SuspensionTerms, TimestampMs, TupleFilter, TupleKey, TupleUpdate, limits,
+    SuspensionStart, SuspensionTerms, TupleFilter, TupleKey, TupleUpdate, limits,
 };
 use quorate_storage::store::{StateBatch, StateStore, StoreError};
 
@@ -107,16 +107,15 @@ pub(super) fn set_rollout<B: StateBatch>(
     Ok(Outcome::Done)
 }
 
-/// Makes the primary's suspensions of some subjects equal to `wanted`. A fill gives `primary_until`, the time until which this
-/// store may have been the primary. A new suspension then also replaces its original from that time, or an earlier copy of itself,
-/// unless that lasts longer. A copy's reason begins with the reason of its original.
+/// Makes the primary's suspensions of some subjects equal to `wanted`. During a fill, a new one also replaces an earlier copy of
+/// itself that lasts no longer. Such a copy has the same reason, with the mark of the primary.
 pub(super) fn set_suspensions<B: StateBatch>(
     batch: &mut B,
     history: &mut Arc<SuspensionHistory>,
     context: CommandContext<'_>,
     store: StoreId,
     wanted: &[(ObjectRef, Vec<SuspensionTerms>)],
-    primary_until: Option<TimestampMs>,
+    is_fill: bool,
 ) -> Result<Outcome, StoreError> {
     let scope = SuspensionScope::Store(store);
     let (mut ending, mut beginning) = (Vec::new(), Vec::new());
@@ -124,17 +123,14 @@ pub(super) fn set_suspensions<B: StateBatch>(
         let held = history.in_force(scope, subject);
         let missing = all.iter().filter(|terms| held.iter().all(|it| *it.terms != **terms));
         let new = missing.max_by_key(|terms| (terms.until.is_none(), terms.until));
-        let is_replaced = |own: &SuspensionTerms, began: TimestampMs| {
-            new.zip(primary_until).is_some_and(|(new, until)| {
-                let is_original = began < until && new.reason.starts_with(own.reason.as_str());
-                own.origin == new.origin && !own.outlasts(new) && (is_original || own.reason == new.reason)
-            })
+        let is_earlier_copy = |own: &SuspensionTerms| {
+            new.is_some_and(|new| own.origin == new.origin && own.reason == new.reason && !own.outlasts(new))
         };
-        let ends = |own: &SuspensionTerms, began: TimestampMs| {
-            if own.is_of_primary() { !all.contains(own) } else { is_replaced(own, began) }
+        let ends = |own: &SuspensionTerms| {
+            if own.is_of_primary() { !all.contains(own) } else { is_fill && is_earlier_copy(own) }
         };
         let first = ending.len();
-        ending.extend(held.iter().filter(|it| ends(&it.terms, it.start.time)).cloned());
+        ending.extend(held.iter().filter(|it| ends(&it.terms)).cloned());
         if let Some(terms) = new {
             let now = SuspensionStart { index: context.at, time: context.now };
             let start = ending.get(first).map_or(now, |replaced| replaced.start);

@@ -227,11 +227,8 @@ impl<S: StateStore> CopyEdit<'_, '_, '_, S> {
             (CopyContent::Schema { text }, _) => content::write_schema(state, self.batch, context, store, text),
             (CopyContent::Rollout(rollout), _) => content::set_rollout(self.batch, context, store, rollout.as_ref()),
             (CopyContent::Suspensions(wanted), phase) => {
-                // A store that adopts a position was a copy before `read_only_at` too.
-                let read_only_at = self.record.read_only_at.filter(|_| phase != CopyPhase::Adopting);
-                let primary_until = (phase != CopyPhase::Complete).then(|| read_only_at.unwrap_or_default());
-                let history = &mut self.cached.suspensions;
-                content::set_suspensions(self.batch, history, context, store, wanted, primary_until)
+                let (history, is_fill) = (&mut self.cached.suspensions, phase != CopyPhase::Complete);
+                content::set_suspensions(self.batch, history, context, store, wanted, is_fill)
             }
             (CopyContent::Complete { mark }, CopyPhase::Filling | CopyPhase::Adopting) => {
                 let is_left_over = |terms: &SuspensionTerms| {

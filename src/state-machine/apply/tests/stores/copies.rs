@@ -189,8 +189,8 @@ fn only_the_primary_ends_its_suspensions_until_the_copy_is_promoted() {
     assert_eq!(reasons(complete(), vec![copied(10, &[Some(5)]), promote()]), "there");
     assert_eq!(reasons(complete(), vec![copied(10, &[Some(5)]), promote(), expire()]), "");
     assert_eq!(reasons(complete(), vec![copied(10, &[None]), promote(), resume()]), "");
-    // A fill takes over an original from before the store was read-only, and an earlier copy, but no other suspension.
-    for (at, reason, left) in [(1, "the", ""), (1, "here", "here"), (2, "the", "the"), (2, "there", "")] {
+    // A fill takes over an earlier copy, but no other suspension, whether that began before the store was read-only or after.
+    for (at, reason, left) in [(1, "the", "the"), (1, "here", "here"), (2, "the", "the"), (2, "there", "")] {
         let terms = SuspensionTerms { reason: reason.to_owned(), ..own.clone() };
         let mut refilled = filling();
         refilled.insert(at, local(SuspensionChange::Suspend(Arc::new(terms))));
