@@ -422,6 +422,7 @@ pub(crate) fn named_tuples(body: &CommandBody) -> Option<usize> {
         CommandBody::Ingest(ingest) => Some(2 * ingest.changes.len()),
         CommandBody::ChangeJob(job) => match &job.change {
             JobChange::Begin { .. } | JobChange::Abandon { .. } => Some(0),
+            JobChange::BeginDeletion { filters, .. } => Some(filters.len()),
             JobChange::Stage(stage) => Some(stage.updates.len()),
             JobChange::Rows { ingest, .. } => Some(2 * ingest.changes.len()),
             JobChange::Publish(step) => Some(step.keys.len()),

@@ -4,15 +4,16 @@ import json
 import threading
 import zlib
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from http.client import HTTPException
 from random import Random
 from subprocess import CalledProcessError
 
 from harness import call, wait_for
-from relationships import ALL, PEOPLE, State, parts, random_job, restricts
+from relationships import ALL, PEOPLE, USERS, State, parts, random_job, restricts
 from site_under_test import PATIENCE, Json, Site
+from slow_link import Link
 
 SCIM_TOKEN = "0123456789abcdef0123456789abcdef"
 CORE = "urn:ietf:params:scim:schemas:core:2.0"
@@ -111,6 +112,35 @@ def delete_in_steps(trial: Trial) -> None:
         words.append("--relation=member")
     left = frozenset(it for it in before if parts(it)[at] != value or (at == 3 and parts(it)[2] != "member"))
     trial.site.judge(lambda: trial.run(*words), left)
+
+
+def delete_beside_import(trial: Trial) -> None:
+    """An import writes its grants after a deletion has read the import's bans. Everybody is banned in the import."""
+    site = trial.site
+    before = frozenset(it for it in random_job(trial.random)[0] if not it.startswith("doc:"))
+    site.change(before, site.stored())
+    bans, readers, cleared = ([f"doc:{doc}#{it}@{user}" for doc in "ab" for user in USERS] for it in ("banned", "reader", "cleared"))
+    file = site.write("import.txt", "\n".join(bans + readers + cleared))
+    has_banned, may_grant = threading.Event(), threading.Event()
+
+    def hold_grants() -> None:
+        has_banned.set()
+        may_grant.wait(PATIENCE)
+
+    def finish_import() -> None:
+        may_grant.set()
+        site.processes["import"].wait(PATIENCE)
+
+    def job() -> None:
+        with closing(Link(site.clients[0], is_slow=False)) as link:
+            link.pause_after(len(bans), hold_grants)
+            site.spawn("import", [site.binary, "relationship", "import", file, "--batch=3", link.endpoint])
+            assert has_banned.wait(PATIENCE) and site.stored() == before | frozenset(bans)
+            site.clients_link.pause_after(0, finish_import)
+            assert site.start_client("relationship", "delete", "--resource-type=doc", "--in-steps", "--yes").wait(PATIENCE) == 0
+
+    # The import's bans are an effect of their own, so only the permission counts.
+    site.judge(job, before, ignored=lambda query: query[1] == "banned")
 
 
 # JSON lines

@@ -5,12 +5,12 @@ import argparse
 import itertools
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from random import Random
 
 from harness import Postgres, end_on_signals, scratch_folder
-from kinds import Database, Files, Provider, Trial, delete_in_steps, import_file, remove_source
+from kinds import Database, Files, Provider, Trial, delete_beside_import, delete_in_steps, import_file, remove_source
 from site_under_test import Site, Violation
 
 # The places at which each deliberate bug must show, and the first seed that is tried.
@@ -43,8 +43,20 @@ def catches(site: Site, database: Database, mutant: str) -> bool:
     return False
 
 
+def catches_missed_grants(site: Site) -> bool:
+    mutant = "job-undoes-revocations"
+    site.restart_node(mutant)
+    try:
+        delete_beside_import(Trial(site, Random(1), ""))
+    except Violation as violation:
+        print(f"{mutant}: shows at {sorted(violation.places)}", flush=True)
+        return "node" in violation.places
+    print(f"{mutant}: NOT CAUGHT", flush=True)
+    return False
+
+
 def run_round(site: Site, options: argparse.Namespace, seed: int) -> bool:
-    victims = itertools.islice(itertools.cycle(["", "client", "node"]), seed % 3, None)
+    victims: Iterator[str] = itertools.islice(itertools.cycle(["", "client", "node"]), seed % 3, None)
 
     def run(name: str, kind: Kind, jobs: int = options.jobs) -> None:
         for number in range(jobs if not options.only or name in options.only or name.endswith("removal") else 0):
@@ -75,6 +87,10 @@ def run_round(site: Site, options: argparse.Namespace, seed: int) -> bool:
     run("import", import_file)
     run("failed-import", lambda trial: import_file(trial, is_misspelled=True), 1)
     run("deletion", delete_in_steps)
+    victims = itertools.repeat("")
+    run("deletion-beside-import", delete_beside_import)
+    if are_caught:
+        are_caught.append(catches_missed_grants(site))
     print(f"states: {site.states}; with failing queries: {site.failing}")
     return all(are_caught)
 

@@ -203,7 +203,7 @@ class Site(Cluster):
             is_over.set()
             asking.join()
 
-    def judge(self, job: Callable[[], None], wanted: State, is_idle: bool = False) -> None:
+    def judge(self, job: Callable[[], None], wanted: State, is_idle: bool = False, ignored: Callable[[Query], bool] = lambda _: False) -> None:
         """Runs a job, which must end with the `wanted` relationships. One that `is_idle` must not even deny, or fail a query."""
         first = self.mark()
         self.take_states_of_output()
@@ -218,7 +218,7 @@ class Site(Cluster):
         for place, states in {"node": self.states_of_node(first), "edge": at_edge, "output": self.take_states_of_output()}.items():
             self.states[place] += len(states)
             self.failing[place] += sum(None in state.values() for state in states)
-            for query, answer in (pair for state in states for pair in state.items()):
+            for query, answer in (pair for state in states for pair in state.items() if not ignored(pair[0])):
                 # On a busy machine, an edge may be too far behind to answer.
                 is_outage = is_idle and answer != before[query] and (answer is not None or place != "edge")
                 if is_outage or (answer and not (before[query] or after[query])):

@@ -3,6 +3,7 @@
 import socket
 import threading
 import time
+from collections.abc import Callable
 from contextlib import suppress
 
 PIECE_BYTES = 96
@@ -17,11 +18,16 @@ class Link:
         # How many more relationships clients may send; then `is_cut` is set, and nothing passes until `cut_after` is called again.
         self.budget: int | None = None
         self.is_cut = threading.Event()
+        # If set, this runs instead of the cut, and then all passes again.
+        self.interlude: Callable[[], object] | None = None
         threading.Thread(target=self.accept, daemon=True).start()
 
     def cut_after(self, relationships: int | None) -> None:
         self.budget = relationships
         self.is_cut.clear()
+
+    def pause_after(self, relationships: int, interlude: Callable[[], object]) -> None:
+        self.budget, self.interlude = relationships, interlude
 
     def close(self) -> None:
         self.listener.shutdown(socket.SHUT_RDWR)
@@ -41,7 +47,10 @@ class Link:
                 if self.budget is not None:
                     # The type of a subject, with its length, as Protocol Buffers have it.
                     self.budget -= sum(data.count(b"\x0a\x04" + name + b"\x12\x01") for name in (b"user", b"team", b"crew"))
-                    if self.budget < 0:
+                    if self.budget < 0 and (interlude := self.interlude):
+                        self.budget = self.interlude = None
+                        interlude()
+                    elif self.budget < 0:
                         self.is_cut.set()
                         continue
                 node.sendall(data)

@@ -53,9 +53,12 @@ impl JobService for Handlers {
     ) -> Result<Response<wire::BeginJobResponse>, Status> {
         let call = call(&self.services, &request).await?;
         idempotency_key(request.metadata())?;
-        // A job has no types before its first changes.
-        binding(&request)?;
-        let job = self.services.jobs.begin(call, request.into_inner().metadata_json).await.map_err(to_status)?;
+        let binding = binding(&request)?;
+        let wire::BeginJobRequest { metadata_json, deletion_filters } = request.into_inner();
+        let filters = deletion_filters.into_iter().map(|filter| convert::to_filter(call.language, Some(filter)));
+        let filters: Vec<_> = filters.collect::<Result<_, _>>().map_err(to_status)?;
+        filters.iter().try_for_each(|filter| binding.require_filter(filter)).map_err(to_status)?;
+        let job = self.services.jobs.begin(call, metadata_json, filters).await.map_err(to_status)?;
         Ok(Response::new(wire::BeginJobResponse { job: Some(from_job(job)) }))
     }
 

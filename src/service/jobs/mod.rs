@@ -18,8 +18,8 @@ use foldhash::{HashSet, HashSetExt as _};
 use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{
-    Effect, Error, ErrorCode, JobGate, Language, Revision, SourceName, StoreId, TimestampMs, TupleUpdate, TypeRelation,
-    UpdateKind, limits,
+    Effect, Error, ErrorCode, JobGate, Language, Revision, SourceName, StoreId, TimestampMs, TupleFilter, TupleUpdate,
+    TypeRelation, UpdateKind, limits,
 };
 use quorate_core::schema::JobOrder;
 use quorate_runtime::clock::monotonic;
@@ -100,15 +100,31 @@ impl JobService {
         Self { backend: Arc::clone(backend) }
     }
 
-    /// Begins a job, whose writes get this metadata: a JSON object, or empty.
-    pub fn begin(&self, call: Call, metadata_json: String) -> BoxFuture<'_, Result<JobStatus, Error>> {
+    /// Begins a job, whose writes get this metadata: a JSON object, or empty. A job that will read and delete the matches of
+    /// filters names them here.
+    pub fn begin(
+        &self,
+        call: Call,
+        metadata_json: String,
+        filters: Vec<TupleFilter>,
+    ) -> BoxFuture<'_, Result<JobStatus, Error>> {
         Box::pin(async move {
+            if filters.len() > Job::DELETION_FILTERS {
+                let (count, limit) = (filters.len(), Job::DELETION_FILTERS);
+                let message = format!("the job has {count} deletion_filters; send at most {limit}");
+                return Err(Error::new(ErrorCode::InvalidArgument, message));
+            }
             validation::check_metadata(&metadata_json)?;
             let object = || serde_json::from_str::<serde_json::Map<String, serde_json::Value>>(&metadata_json);
             if !metadata_json.is_empty() && object().is_err() {
                 return Err(Error::new(ErrorCode::InvalidArgument, "metadata_json is not a JSON object"));
             }
-            let (at, refusal) = self.propose(call, JobChange::Begin { metadata_json }).await?;
+            let begin = if filters.is_empty() {
+                JobChange::Begin { metadata_json }
+            } else {
+                JobChange::BeginDeletion { metadata_json, filters }
+            };
+            let (at, refusal) = self.propose(call, begin).await?;
             refusal.map_or_else(|| self.status(call.store, at.index()), |refusal| Err(refused(0, refusal)))
         })
     }

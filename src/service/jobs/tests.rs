@@ -61,7 +61,7 @@ impl Site {
     }
 
     async fn staged(&self, texts: &[&str]) -> u64 {
-        let job = self.services.jobs.begin(call(), String::new()).await.expect("there is room").id;
+        let job = self.services.jobs.begin(call(), String::new(), Vec::new()).await.expect("there is room").id;
         let stage = StageChanges { job, updates: updates(texts), ..StageChanges::default() };
         self.services.jobs.stage(call(), stage).await.expect("valid");
         job
@@ -610,4 +610,31 @@ async fn jobs_of_one_operation_lose_no_ban() {
     let earlier = crate::with_author(author.clone(), site.staged(&["-doc:a#banned@user:zoe"])).await;
     crate::with_author(author, site.staged(&["+doc:a#banned@user:zoe", "+doc:a#viewer@user:zoe"])).await;
     assert_eq!(site.services.jobs.status(STORE, earlier).expect("known").phase, JobPhase::Discarded);
+}
+
+#[tokio::test]
+async fn an_earlier_job_writes_no_match_of_a_deletion() {
+    let site = Site::with(&["+doc:a#banned@user:zoe"]).await;
+    let jobs = &site.services.jobs;
+    let [_, of_zoe] = TupleFilter::of_object(&key("doc:a#banned@user:zoe").subject.object);
+    let begin_deletion = || jobs.begin(call(), String::new(), vec![of_zoe.clone()]);
+    let send = async |job, text, write_now| {
+        let stage = StageChanges { job, sequence: 1, updates: updates(&[text]), write_now, ..StageChanges::default() };
+        jobs.stage(call(), stage).await.map(drop).map_err(|error| error.code)
+    };
+    let published = site.staged(&["+doc:b#viewer@user:zoe"]).await;
+    site.end(published);
+    assert_eq!(begin_deletion().await.expect_err("a match is being published").code, ErrorCode::Unavailable);
+    while site.step(published).expect("readable") {}
+
+    let staged = site.staged(&["+doc:a#viewer@user:zoe"]).await;
+    let unrelated = site.staged(&["+doc:a#viewer@team:red#member", "-doc:b#viewer@user:zoe"]).await;
+    let [grants, late] = [site.staged(&[]).await, site.staged(&[]).await];
+    begin_deletion().await.expect("nothing is being published");
+    assert_eq!(jobs.status(STORE, staged).expect("known").phase, JobPhase::Discarded);
+    assert_eq!(send(unrelated, "+doc:a#viewer@user:bob", false).await, Ok(()));
+    assert_eq!(send(grants, "+doc:a#viewer@user:ann", true).await, Ok(()));
+    assert_eq!(send(grants, "+doc:a#viewer@user:zoe", true).await, Err(ErrorCode::UnknownJob));
+    assert_eq!(send(late, "+doc:a#viewer@user:zoe", false).await, Err(ErrorCode::UnknownJob));
+    assert!(!site.stored().await.contains(&"doc:a#viewer@user:zoe".to_owned()));
 }

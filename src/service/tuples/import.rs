@@ -215,7 +215,7 @@ impl TupleService {
         if !self.backend.pool.run(call.deadline, restricts).await? {
             return Ok(None);
         }
-        let begun = JobService::new(&self.backend).begin(call, String::new()).await?;
+        let begun = JobService::new(&self.backend).begin(call, String::new(), Vec::new()).await?;
         Ok(Some(ImportJob { id: begun.id, sequence: 0, last_call: monotonic() }))
     }
 

@@ -97,7 +97,10 @@ fn change_job<B: StateBatch>(
     ChangeJob { store, change }: &ChangeJob,
 ) -> Result<Outcome, StoreError> {
     match change {
-        JobChange::Begin { metadata_json } => jobs::begin(batch, table, context, *store, metadata_json),
+        JobChange::Begin { metadata_json } => jobs::begin(batch, table, context, *store, metadata_json, &[]),
+        JobChange::BeginDeletion { metadata_json, filters } => {
+            jobs::begin(batch, table, context, *store, metadata_json, filters)
+        }
         JobChange::Stage(stage) => jobs::stage(batch, table, context, *store, stage),
         JobChange::Abandon { job } => jobs::abandon(batch, table, context, *store, *job),
         JobChange::Rows { ingest, part } => {

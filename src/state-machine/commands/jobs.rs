@@ -3,7 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use quorate_core::model::{Revision, SourceName, StoreId, TimestampMs, TupleKey, TupleUpdate, TypeRelation};
+use quorate_core::model::{
+    Revision, SourceName, StoreId, TimestampMs, TupleFilter, TupleKey, TupleUpdate, TypeRelation,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::{ChangeSource, CommandBody, Ingest};
@@ -51,6 +53,11 @@ pub enum JobChange {
         leftovers: Vec<Vec<u8>>,
         /// Whether no others were found.
         last: bool,
+    },
+    /// Begin a client's job that will read the matches of `filters`, and delete them.
+    BeginDeletion {
+        metadata_json: String,
+        filters: Vec<TupleFilter>,
     },
 }
 

@@ -3010,11 +3010,18 @@ pub struct Job {
     #[prost(message, optional, tag = "9")]
     pub began_at: ::core::option::Option<::prost_types::Timestamp>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BeginJobRequest {
     /// The transaction metadata that watchers get with the job's writes: a JSON object, or empty.
     #[prost(string, tag = "1")]
     pub metadata_json: ::prost::alloc::string::String,
+    /// For a job that reads the matches of filters and deletes them: those filters, at most 10000. Read only after this call. An earlier
+    /// job that would still write a match is discarded, since this job could delete its ban and miss its grant. The call fails with
+    /// UNAVAILABLE while such a job is being published.
+    #[prost(message, repeated, tag = "2")]
+    pub deletion_filters: ::prost::alloc::vec::Vec<
+        super::super::authzed::api::v1::RelationshipFilter,
+    >,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BeginJobResponse {

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use prost_types::Timestamp;
 use quorate_core::model::{Backoff, limits};
-use quorate_wire::authzed::v1::RelationshipUpdate;
+use quorate_wire::authzed::v1::{RelationshipFilter, RelationshipUpdate};
 use quorate_wire::quorate::v1::{
     self as wire, AbandonJobRequest, BeginJobRequest, JobPhase, StageChangesRequest, WaitForJobRequest,
 };
@@ -226,10 +226,18 @@ impl Job {
         if let Some(open) = self.open.lock().clone() {
             return Ok(open);
         }
-        let request = BeginJobRequest { metadata_json: self.metadata_json.clone() };
+        self.begin_anew(&[]).await
+    }
+
+    /// Begins a job that deletes the matches of `deletion_filters`, if there are any. An earlier job must be finished; its
+    /// `zookie_before` stays.
+    pub(super) async fn begin_anew(&self, deletion_filters: &[RelationshipFilter]) -> Result<OpenJob, CallError> {
+        let request =
+            BeginJobRequest { metadata_json: self.metadata_json.clone(), deletion_filters: deletion_filters.to_vec() };
         let begun = repeat(&self.cluster, self.patience, async |node| node.jobs().begin_job(request.clone()).await);
         let job = unless_discarded(begun.await?.job)?;
-        let open = OpenJob { id: job.id, sequence: 0, last_call: Instant::now(), zookie_before: job.zookie_before };
+        let zookie_before = self.zookie_before().unwrap_or(job.zookie_before);
+        let open = OpenJob { id: job.id, sequence: 0, last_call: Instant::now(), zookie_before };
         *self.open.lock() = Some(open.clone());
         Ok(open)
     }

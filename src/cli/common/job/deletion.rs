@@ -13,7 +13,7 @@ use tonic::{Code, Response};
 use super::client::repeat;
 use super::{Job, StoreOrder, has_jobs};
 use crate::call_error::CallError;
-use crate::connection::Connection;
+use crate::connection::{Connection, NodeClient};
 use crate::consistency::fully_consistent;
 use crate::failure::Failure;
 use crate::idempotency_key::WriteKey;
@@ -39,56 +39,107 @@ pub async fn delete_in_order(
     if !filters.iter().any(|filter| order.may_match_restriction(filter)) || !has_jobs(cluster, patience).await? {
         return Ok(None);
     }
-    let has_models = order.has_models;
-    let stage = |updates: Vec<RelationshipUpdate>| async move {
-        if has_models {
-            job.stage_copies(updates.into_iter().map(|update| (update, None)).collect()).await
-        } else {
-            job.stage(updates).await
-        }
-    };
-    let (mut count, mut restricts) = (0, false);
-    // The matches are held for as long as one write could delete them.
-    let mut held: Vec<RelationshipUpdate> = Vec::new();
-    for (number, filter) in filters.iter().enumerate() {
-        // A write must not name a relationship twice.
-        if filters[..number].contains(filter) {
-            continue;
-        }
-        let mut cursor = None;
-        loop {
-            let (page, next) =
-                job.while_waiting(read_page(cluster, filter, cursor, patience)).await?.map_err(explain)?;
-            count += page.len() as u64;
-            restricts |= page.iter().any(|it| order.may_restrict_as(it));
-            held.extend(page.into_iter().map(deletion));
-            if job.has_begun() || held.len() > limits::UPDATES_PER_WRITE.min(limits::job_entry_changes()) {
-                stage(std::mem::take(&mut held)).await?;
-                bar.set_message(format!("{count} relationships deleted or staged"));
-            }
-            cursor = next;
-            if cursor.is_none() {
-                break;
-            }
+    // A write must not name a relationship twice.
+    let distinct = filters.iter().enumerate().filter(|(number, filter)| !filters[..*number].contains(filter));
+    let filters = distinct.map(|(_, filter)| filter.clone()).collect();
+    let deletion = Deletion { cluster, job, filters, order, patience, bar };
+    let mut deleted: Option<OrderedDeletion> = None;
+    // A job that began meanwhile may have written more matches than the caller's filters would delete at once.
+    loop {
+        let (before, few) = (deleted.as_ref().map_or(0, |it| it.count), deletion.read_few().await?);
+        let is_last = few.is_some();
+        let part = match few {
+            Some(few) => deletion.delete_few(few).await?,
+            None => deletion.delete_as_job().await?,
+        };
+        deleted = part.map(|part| OrderedDeletion { count: before + part.count, ..part }).or(deleted);
+        if is_last {
+            return Ok(deleted);
         }
     }
-    if !job.has_begun() {
+}
+
+struct Deletion<'a> {
+    cluster: &'a Connection,
+    job: &'a Job,
+    filters: Vec<RelationshipFilter>,
+    order: StoreOrder,
+    patience: Duration,
+    bar: &'a ProgressBar,
+}
+
+impl Deletion<'_> {
+    fn pages(&self) -> Pages<'_> {
+        Pages { cluster: self.cluster, patience: self.patience, filters: &self.filters, cursor: None }
+    }
+
+    /// The matches, if one write can delete them.
+    async fn read_few(&self) -> Result<Option<Vec<Relationship>>, Failure> {
+        let mut matches = Vec::new();
+        let mut pages = self.pages();
+        while let Some(page) = pages.next().await? {
+            matches.extend(page);
+            if matches.len() > limits::UPDATES_PER_WRITE.min(limits::job_entry_changes()) {
+                return Ok(None);
+            }
+        }
+        Ok(Some(matches))
+    }
+
+    async fn delete_few(&self, matches: Vec<Relationship>) -> Result<Option<OrderedDeletion>, Failure> {
         // The first step of a single filter deletes all its matches.
-        if !restricts || filters.len() == 1 {
+        if self.filters.len() == 1 || !matches.iter().any(|it| self.order.may_restrict_as(it)) {
             return Ok(None);
         }
-        let request = WriteRelationshipsRequest { updates: held.clone(), ..WriteRelationshipsRequest::default() };
-        let key = WriteKey::random();
-        match cluster.write_once(&key, async |node| node.permissions().write_relationships(request.clone()).await).await
-        {
-            Ok(written) => {
-                return Ok(Some(OrderedDeletion { count, zookie: written.written_at.unwrap_or_default().token }));
-            }
-            Err(error) if error.is_refusal() && has_models => stage(held).await?,
-            Err(error) => return Err(key.explain(error)),
+        let count = matches.len() as u64;
+        let updates = matches.into_iter().map(deletion).collect();
+        let (request, key) = (WriteRelationshipsRequest { updates, ..Default::default() }, WriteKey::random());
+        let write = async |node: NodeClient| node.permissions().write_relationships(request.clone()).await;
+        match self.cluster.write_once(&key, write).await {
+            Ok(written) => Ok(Some(OrderedDeletion { count, zookie: written.written_at.unwrap_or_default().token })),
+            Err(error) if error.is_refusal() && self.order.has_models => self.delete_as_job().await,
+            Err(error) => Err(key.explain(error)),
         }
     }
-    Ok(job.publish(bar).await?.map(|published| OrderedDeletion { count, zookie: published.zookie }))
+
+    async fn delete_as_job(&self) -> Result<Option<OrderedDeletion>, Failure> {
+        let Self { job, bar, .. } = *self;
+        // From here on, no earlier job writes a match that the reads could miss.
+        job.begin_anew(&self.filters).await?;
+        let (mut count, mut pages) = (0, self.pages());
+        while let Some(page) = job.while_waiting(pages.next()).await?? {
+            count += page.len() as u64;
+            let updates = page.into_iter().map(deletion);
+            if self.order.has_models {
+                job.stage_copies(updates.map(|update| (update, None)).collect()).await?;
+            } else {
+                job.stage(updates.collect()).await?;
+            }
+            bar.set_message(format!("{count} relationships deleted or staged"));
+        }
+        Ok(job.publish(bar).await?.map(|published| OrderedDeletion { count, zookie: published.zookie }))
+    }
+}
+
+/// The matches of one filter after the other.
+struct Pages<'a> {
+    cluster: &'a Connection,
+    patience: Duration,
+    /// The filters that have pages left.
+    filters: &'a [RelationshipFilter],
+    cursor: Option<Cursor>,
+}
+
+impl Pages<'_> {
+    async fn next(&mut self) -> Result<Option<Vec<Relationship>>, Failure> {
+        let Some((filter, rest)) = self.filters.split_first() else { return Ok(None) };
+        let (page, next) = read_page(self.cluster, filter, self.cursor.take(), self.patience).await.map_err(explain)?;
+        if next.is_none() {
+            self.filters = rest;
+        }
+        self.cursor = next;
+        Ok(Some(page))
+    }
 }
 
 fn explain(error: CallError) -> Failure {

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use quorate_core::model::{Author, StoreId, TupleUpdate, UpdateKind, limits};
+use quorate_core::model::{Author, StoreId, TupleFilter, TupleUpdate, UpdateKind, limits};
 use quorate_storage::store::{StateBatch, StoreError};
 
 use super::super::command_context::CommandContext;
 use super::super::intents::IdleUpdates;
 use super::super::preconditions;
-use super::conflicts::{Reliance, contradicts_later_job};
+use super::conflicts::{Reliance, contradicts_later_job, protect_deletion, publisher_of_matches};
 use super::publication::{Written, record_written};
 use super::{Job, JobState, JobTable, Stager, refused, table};
 use crate::{JobRefusal, Outcome, Refusal, StageUpdates};
@@ -22,12 +22,20 @@ pub(in crate::apply) fn begin<B: StateBatch>(
     context: CommandContext<'_>,
     store: StoreId,
     metadata_json: &str,
+    deletion_filters: &[TupleFilter],
 ) -> Result<Outcome, StoreError> {
     let open = jobs.get(&store).map_or(0, |jobs| jobs.open().filter(|job| job.source.is_none()).count());
     if open >= limits::JOBS_PER_STORE {
         return Ok(refused(JobRefusal::TooMany { limit: limits::JOBS_PER_STORE as u64 }));
     }
-    table::save(batch, jobs, context, store, Job::new(context, None, metadata_json.to_owned()))?;
+    if let Some(job) = jobs.get(&store).and_then(|jobs| publisher_of_matches(jobs, deletion_filters)) {
+        return Ok(refused(JobRefusal::Unfinished { job }));
+    }
+    table::update(batch, jobs, context, store, |batch, jobs| {
+        protect_deletion(batch, jobs, context, store, deletion_filters)?;
+        jobs.put(Job::new(context, None, metadata_json.to_owned()));
+        Ok(())
+    })?;
     Ok(Outcome::Done)
 }
 
@@ -82,10 +90,9 @@ pub(in crate::apply) fn stage<B: StateBatch>(
         return Ok(Outcome::Refused(refusal));
     }
     let updates = stager.job.with_superseded(batch, store, &stage.updates)?;
-    for (_, update, is_superseded) in &updates {
-        if !is_superseded && contradicts_later_job(batch, store, &stager.job, update)? {
-            return abandon(batch, jobs, context, store, stage.job);
-        }
+    let effective = updates.iter().filter(|(.., is_superseded)| !is_superseded).map(|(_, update, _)| *update);
+    if contradicts_later_job(batch, store, &stager.job, effective)? {
+        return abandon(batch, jobs, context, store, stage.job);
     }
     // A value replaces the earlier ones, even if somebody has deleted it since.
     let mut values = updates.iter().filter(|(_, it, _)| it.kind.replaces()).map(|(_, it, _)| &it.tuple.key).peekable();

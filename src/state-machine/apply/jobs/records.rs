@@ -10,6 +10,7 @@
 //! j | job | x | resource and relation            an attribute that somebody else has given a value since then
 //! j | job | u | subject, resource and relation   a tuple that a later job leaves unchanged
 //! j | job | u | resource and relation            the value that a later job gives an attribute
+//! j | job | u                                    the filters whose matches later jobs delete
 //! ```
 //!
 //! The id of the job has 8 bytes, big-endian; NUL divides the names. Apply must not scan a job. So a deletion by filter only
@@ -262,6 +263,25 @@ impl Job {
         key: &TupleKey,
     ) -> Result<Option<TupleKey>, StoreError> {
         if self.has_superseded { get(batch, store, &attribute_key(self.id, RELIED_ON, key)) } else { Ok(None) }
+    }
+
+    /// Notes all filters whose matches later jobs delete.
+    pub(super) fn note_relied_filters<B: StateBatch>(
+        &mut self,
+        batch: &mut B,
+        store: StoreId,
+        filters: &[TupleFilter],
+    ) -> Result<(), StoreError> {
+        self.has_superseded = true;
+        batch.put_value(store, &key_of(self.id, RELIED_ON, &[]), Some(&codec::encode(&filters)))
+    }
+
+    pub(super) fn relied_filters<B: StateBatch>(
+        &self,
+        batch: &mut B,
+        store: StoreId,
+    ) -> Result<Vec<TupleFilter>, StoreError> {
+        Ok(get(batch, store, &key_of(self.id, RELIED_ON, &[]))?.unwrap_or_default())
     }
 
     /// The updates, each with its position, and with whether a write or deletion has named its tuple since the job began. Those of

@@ -80,6 +80,9 @@ pub struct Job {
 }
 
 impl Job {
+    /// The most filters whose matches one job deletes, and that an earlier job remembers.
+    pub const DELETION_FILTERS: usize = 10_000;
+
     pub(in crate::apply) fn new(
         context: CommandContext<'_>,
         source: Option<SourceName>,

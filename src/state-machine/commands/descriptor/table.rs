@@ -284,7 +284,7 @@ fn change_job(ChangeJob { store, change }: &ChangeJob) -> Descriptor<'_> {
         trail: TrailRule::Tuples(TupleCause::Write),
     };
     match change {
-        JobChange::Begin { .. } => base,
+        JobChange::Begin { .. } | JobChange::BeginDeletion { .. } => base,
         JobChange::Stage(stage) => Descriptor {
             batching: if stage.updates.iter().any(|it| it.kind.replaces()) {
                 Batching::First
