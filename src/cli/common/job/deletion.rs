@@ -6,17 +6,16 @@ use indicatif::ProgressBar;
 use quorate_core::model::limits;
 use quorate_wire::authzed::v1::relationship_update::Operation;
 use quorate_wire::authzed::v1::{
-    Cursor, ReadRelationshipsRequest, Relationship, RelationshipFilter, RelationshipUpdate, WriteRelationshipsRequest,
+    Cursor, ReadRelationshipsRequest, Relationship, RelationshipFilter, RelationshipUpdate,
 };
 use tonic::{Code, Response};
 
 use super::client::repeat;
 use super::{Job, StoreOrder, has_jobs};
 use crate::call_error::CallError;
-use crate::connection::{Connection, NodeClient};
+use crate::connection::Connection;
 use crate::consistency::fully_consistent;
 use crate::failure::Failure;
-use crate::idempotency_key::WriteKey;
 
 /// A deletion that is complete.
 #[derive(Debug)]
@@ -26,8 +25,8 @@ pub struct OrderedDeletion {
     pub zookie: String,
 }
 
-/// Deletes what `filters` match now, in one write or as `job`, which must be new. Returns `None`, and deletes nothing, if the order does not matter
-/// or the server has no jobs. Either way the caller sends its filters afterwards, for later matches and for later undos.
+/// Deletes what `filters` match now as `job`, which must be new. Returns `None`, and deletes nothing, if the order does not matter or
+/// the server has no jobs. Either way the caller sends its filters afterwards, for later matches and for later undos.
 pub async fn delete_in_order(
     cluster: &Connection,
     job: &Job,
@@ -39,78 +38,53 @@ pub async fn delete_in_order(
     if !filters.iter().any(|filter| order.may_match_restriction(filter)) || !has_jobs(cluster, patience).await? {
         return Ok(None);
     }
-    // A write must not name a relationship twice.
+    // A repeated filter would count its staged matches twice.
     let distinct = filters.iter().enumerate().filter(|(number, filter)| !filters[..*number].contains(filter));
-    let filters = distinct.map(|(_, filter)| filter.clone()).collect();
-    let deletion = Deletion { cluster, job, filters, order, patience, bar };
-    let mut deleted: Option<OrderedDeletion> = None;
-    // A job that began meanwhile may have written more matches than the caller's filters would delete at once.
-    loop {
-        let (before, few) = (deleted.as_ref().map_or(0, |it| it.count), deletion.read_few().await?);
-        let is_last = few.is_some();
-        let part = match few {
-            Some(few) => deletion.delete_few(few).await?,
-            None => deletion.delete_as_job().await?,
-        };
-        deleted = part.map(|part| OrderedDeletion { count: before + part.count, ..part }).or(deleted);
-        if is_last {
-            return Ok(deleted);
-        }
+    let filters = &distinct.map(|(_, filter)| filter.clone()).collect::<Vec<_>>();
+    let deletion = Deletion { cluster, job, filters, has_models: order.has_models, patience, bar };
+    let mut deleted = if filters.len() > 1 { deletion.run().await? } else { None };
+    // One call deletes few matches of a single filter at once. After a job, a later job may have written more than a few.
+    while !deletion.has_few_matches().await? {
+        let before = deleted.map_or(0, |it| it.count);
+        deleted = deletion.run().await?.map(|part| OrderedDeletion { count: before + part.count, ..part });
     }
+    Ok(deleted)
 }
 
 struct Deletion<'a> {
     cluster: &'a Connection,
     job: &'a Job,
-    filters: Vec<RelationshipFilter>,
-    order: StoreOrder,
+    filters: &'a [RelationshipFilter],
+    has_models: bool,
     patience: Duration,
     bar: &'a ProgressBar,
 }
 
 impl Deletion<'_> {
     fn pages(&self) -> Pages<'_> {
-        Pages { cluster: self.cluster, patience: self.patience, filters: &self.filters, cursor: None }
+        Pages { cluster: self.cluster, patience: self.patience, filters: self.filters, cursor: None }
     }
 
-    /// The matches, if one write can delete them.
-    async fn read_few(&self) -> Result<Option<Vec<Relationship>>, Failure> {
-        let mut matches = Vec::new();
-        let mut pages = self.pages();
+    async fn has_few_matches(&self) -> Result<bool, Failure> {
+        let (mut count, mut pages) = (0, self.pages());
         while let Some(page) = pages.next().await? {
-            matches.extend(page);
-            if matches.len() > limits::UPDATES_PER_WRITE.min(limits::job_entry_changes()) {
-                return Ok(None);
+            count += page.len();
+            if count > limits::UPDATES_PER_WRITE.min(limits::job_entry_changes()) {
+                return Ok(false);
             }
         }
-        Ok(Some(matches))
+        Ok(true)
     }
 
-    async fn delete_few(&self, matches: Vec<Relationship>) -> Result<Option<OrderedDeletion>, Failure> {
-        // The first step of a single filter deletes all its matches.
-        if self.filters.len() == 1 || !matches.iter().any(|it| self.order.may_restrict_as(it)) {
-            return Ok(None);
-        }
-        let count = matches.len() as u64;
-        let updates = matches.into_iter().map(deletion).collect();
-        let (request, key) = (WriteRelationshipsRequest { updates, ..Default::default() }, WriteKey::random());
-        let write = async |node: NodeClient| node.permissions().write_relationships(request.clone()).await;
-        match self.cluster.write_once(&key, write).await {
-            Ok(written) => Ok(Some(OrderedDeletion { count, zookie: written.written_at.unwrap_or_default().token })),
-            Err(error) if error.is_refusal() && self.order.has_models => self.delete_as_job().await,
-            Err(error) => Err(key.explain(error)),
-        }
-    }
-
-    async fn delete_as_job(&self) -> Result<Option<OrderedDeletion>, Failure> {
+    async fn run(&self) -> Result<Option<OrderedDeletion>, Failure> {
         let Self { job, bar, .. } = *self;
         // From here on, no earlier job writes a match that the reads could miss.
-        job.begin_anew(&self.filters).await?;
+        job.begin_anew(self.filters).await?;
         let (mut count, mut pages) = (0, self.pages());
         while let Some(page) = job.while_waiting(pages.next()).await?? {
             count += page.len() as u64;
             let updates = page.into_iter().map(deletion);
-            if self.order.has_models {
+            if self.has_models {
                 job.stage_copies(updates.map(|update| (update, None)).collect()).await?;
             } else {
                 job.stage(updates.collect()).await?;

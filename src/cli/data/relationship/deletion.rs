@@ -29,7 +29,7 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
 /// The time to wait for the current call after a request to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the calls of a job are retried: long enough for an election and a restart.
-const PATIENCE: Duration = Duration::from_secs(20);
+pub(super) const PATIENCE: Duration = Duration::from_secs(20);
 /// The number of relationships that are shown before the confirmation.
 pub(super) const SHOWN: usize = 5;
 /// The maximum number of relationships that are counted before the confirmation.

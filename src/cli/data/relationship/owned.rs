@@ -3,7 +3,7 @@
 //!
 //! A source owns whole relations, and a deletion that touches an owned relation is refused. So each other relation that
 //! the filter can match gets its own deletion, even if nothing matches there now: no later undo may bring a match back.
-//! If the matches may have bans, a job deletes them before these deletions.
+//! The relations that only grant come first, and never wait. If several others follow, a job deletes their matches together.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -16,6 +16,7 @@ use quorate_cli_common::consistency::fully_consistent;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::idempotency_key::{NOTHING_WRITTEN, WriteKey};
 use quorate_cli_common::interrupt::Interrupt;
+use quorate_cli_common::job::StoreOrder;
 use quorate_cli_common::output::counted;
 use quorate_cli_common::store_schema;
 use quorate_core::schema::{Relation, Schema};
@@ -25,7 +26,8 @@ use quorate_wire::quorate::v1::ListSourcesRequest;
 use serde_json::{Value, json};
 
 use super::deletion::{
-    SHOWN, TIMEOUT, at_once, conclude, confirm_deletion, delete, delete_absent, delete_as_job, interrupted_wait,
+    PATIENCE, SHOWN, TIMEOUT, at_once, conclude, confirm_deletion, delete, delete_absent, delete_as_job,
+    interrupted_wait,
 };
 use super::undo::latest_zookie;
 use super::written_range::WrittenRange;
@@ -151,7 +153,7 @@ pub(super) async fn delete_others(
         return Err(Failure::usage("add at least one filter, for example --resource-type document"));
     }
     let cluster = connection.open(TIMEOUT)?;
-    let matches = Matches::find(connection, &cluster, filters).await?;
+    let mut matches = Matches::find(connection, &cluster, filters).await?;
     if matches.deletable_count == 0 {
         let mut zookie = None;
         for filter in &matches.deletable {
@@ -167,19 +169,28 @@ pub(super) async fn delete_others(
     if !is_confirmed && !confirm_deletion(matches.deletable_count, &matches.examples)? {
         return awaits.declined("nothing was deleted");
     }
-    let mut count = 0;
+    let mut count = 0_u64;
     let mut zookie = String::new();
     let mut cut_short = None;
     let mut interrupt = Interrupt::listen()?;
-    if matches.deletable.len() > 1 {
-        let asked_to_stop = pin!(async {
-            interrupt.asked().await;
-            interrupt.exit()
-        });
-        let deleted = delete_as_job(&cluster, &matches.deletable, written, asked_to_stop).await;
-        count = deleted.map_err(|failure| written.explain(connection, failure))?;
-    }
+    let order = StoreOrder::read(&cluster, PATIENCE).await?;
+    matches.deletable.sort_by_key(|filter| order.may_match_restriction(filter));
+    let first_restricting = matches.deletable.partition_point(|filter| !order.may_match_restriction(filter));
     for (number, filter) in matches.deletable.iter().enumerate() {
+        let explain = |failure, count| match (written.explain(connection, failure), count) {
+            (failure, 0) => failure,
+            (failure, _) => {
+                failure.not_at(NOTHING_WRITTEN).at(format_args!("after {count} relationships were deleted"))
+            }
+        };
+        if number == first_restricting && number + 1 < matches.deletable.len() {
+            let asked_to_stop = pin!(async {
+                interrupt.asked().await;
+                interrupt.exit()
+            });
+            let deleted = delete_as_job(&cluster, &matches.deletable[number..], written, asked_to_stop).await;
+            count += deleted.map_err(|failure| explain(failure, count))?;
+        }
         let mut stopped = None;
         let asked_to_stop = async {
             interrupt.asked().await;
@@ -187,11 +198,7 @@ pub(super) async fn delete_others(
         };
         let deleted =
             delete(&cluster, &cluster, at_once(filter.clone()), &WriteKey::random(), written, asked_to_stop).await;
-        let deleted = deleted.map_err(|failure| written.explain(connection, failure));
-        let deleted = deleted.map_err(|failure| match count {
-            0 => failure,
-            _ => failure.not_at(NOTHING_WRITTEN).at(format_args!("after {count} relationships were deleted")),
-        })?;
+        let deleted = deleted.map_err(|failure| explain(failure, count))?;
         (count, zookie) = (count + deleted.count, deleted.zookie);
         if count > 0 {
             // Outside the undo's range, a filter that finds nothing would count as a later revocation.
