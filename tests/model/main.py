@@ -70,7 +70,7 @@ MUTANTS = {
     "restore-needs-no-deletion": ["suspensions"],
     "restored-store-answers-early": ["a time before a restore is answered"],
     "removed-key-works": ["cluster keys"],
-    "restored-cluster-is-open": ["a closed cluster answers an application"],
+    "restored-cluster-is-open": ["a closed cluster answers an application", "a closed cluster decides about a cluster key"],
     "closed-cluster-trusts-header": ["a closed cluster answers a key without the scope admin"],
     "closed-cluster-feeds-streams": ["a closed cluster feeds a watch"],
 }
