@@ -65,7 +65,7 @@ pub(super) async fn delete_absent(cluster: &Connection, filter: &RelationshipFil
         cluster.write_once(&key, async |node| node.permissions().delete_relationships(request.clone()).await).await;
     sent.map(|answer| answer.deleted_at.unwrap_or_default().token).map_err(|error| match error.reason().as_deref() {
         Some("WRITE_OR_DELETE_PRECONDITION_FAILURE") => {
-            Failure::new("nothing was deleted: a matching relationship was written just now").hint("repeat the command")
+            Failure::new("a matching relationship was written just now, and was not deleted").hint("repeat the command")
         }
         Some(_) | None => Failure::from(error),
     })
@@ -143,13 +143,13 @@ async fn require_permission(cluster: &Connection, deletion: &DeleteRelationships
 }
 
 /// Deletes the matches of `filters` as a job, if several writes would otherwise lift a ban before its grant is gone. Returns their
-/// number. The filters must be sent afterwards.
+/// number, or `None` if there was no job. The filters must be sent afterwards.
 pub(super) async fn delete_as_job(
     cluster: &Connection,
     filters: &[RelationshipFilter],
     written: &WrittenRange,
     asked_to_stop: Pin<&mut impl Future<Output = Exit>>,
-) -> Result<u64, Failure> {
+) -> Result<Option<u64>, Failure> {
     let (job, bar) = (Job::new(cluster, PATIENCE).revoking_early(), progress(None));
     let deleted = tokio::select! {
         biased;
@@ -158,12 +158,15 @@ pub(super) async fn delete_as_job(
         deleted = delete_in_order(cluster, &job, filters, PATIENCE, &bar) => deleted,
     };
     bar.finish_and_clear();
+    if let Ok(Some(OrderedDeletion { count: 0, .. })) = deleted {
+        return Ok(Some(0));
+    }
     job.zookie_before().inspect(|before| written.add_after(before));
     match deleted {
-        Ok(None) => Ok(0),
+        Ok(None) => Ok(None),
         Ok(Some(OrderedDeletion { count, zookie })) => {
             written.add(&zookie);
-            Ok(count)
+            Ok(Some(count))
         }
         Err(failure) if job.has_begun() => {
             job.abandon().await;
@@ -192,7 +195,7 @@ pub(super) async fn delete(
     let filters: Vec<RelationshipFilter> = request.relationship_filter.iter().cloned().collect();
     if request.optional_allow_partial_deletions {
         require_permission(steps, &request).await?;
-        count = delete_as_job(steps, &filters, written, asked_to_stop.as_mut()).await?;
+        count = delete_as_job(steps, &filters, written, asked_to_stop.as_mut()).await?.unwrap_or_default();
     }
     let mut bar = progress(None);
     loop {
@@ -228,7 +231,7 @@ pub(super) async fn delete(
                     .hint("repeat the command to delete them"));
             }
             bar.finish_and_clear();
-            count += delete_as_job(steps, &filters, written, asked_to_stop.as_mut()).await?;
+            count += delete_as_job(steps, &filters, written, asked_to_stop.as_mut()).await?.unwrap_or_default();
             bar = progress(None);
             cluster = steps;
             number += 1;

@@ -3,7 +3,7 @@
 //!
 //! A source owns whole relations, and a deletion that touches an owned relation is refused. So each other relation that
 //! the filter can match gets its own deletion, even if nothing matches there now: no later undo may bring a match back.
-//! The relations that only grant come first, and never wait. If several others follow, a job deletes their matches together.
+//! The relations that only grant come first, and never wait. A job then deletes the remaining matches together.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -26,7 +26,7 @@ use quorate_wire::quorate::v1::ListSourcesRequest;
 use serde_json::{Value, json};
 
 use super::deletion::{
-    PATIENCE, SHOWN, TIMEOUT, at_once, conclude, confirm_deletion, delete, delete_absent, delete_as_job,
+    DeleteResult, PATIENCE, SHOWN, TIMEOUT, at_once, conclude, confirm_deletion, delete, delete_absent, delete_as_job,
     interrupted_wait,
 };
 use super::undo::latest_zookie;
@@ -154,28 +154,18 @@ pub(super) async fn delete_others(
     }
     let cluster = connection.open(TIMEOUT)?;
     let mut matches = Matches::find(connection, &cluster, filters).await?;
-    if matches.deletable_count == 0 {
-        let mut zookie = None;
-        for filter in &matches.deletable {
-            zookie = Some(delete_absent(&cluster, filter).await?);
-        }
-        let zookie = match zookie {
-            Some(zookie) => zookie,
-            None => latest_zookie(&cluster).await?,
-        };
-        let (document, text) = matches.report(0, &zookie, true);
-        return awaits.done(connection, &zookie, document, text).await;
-    }
-    if !is_confirmed && !confirm_deletion(matches.deletable_count, &matches.examples)? {
+    let has_matches = matches.deletable_count > 0;
+    if has_matches && !is_confirmed && !confirm_deletion(matches.deletable_count, &matches.examples)? {
         return awaits.declined("nothing was deleted");
     }
     let mut count = 0_u64;
-    let mut zookie = String::new();
+    let mut zookie = if matches.deletable.is_empty() { latest_zookie(&cluster).await? } else { String::new() };
     let mut cut_short = None;
     let mut interrupt = Interrupt::listen()?;
     let order = StoreOrder::read(&cluster, PATIENCE).await?;
     matches.deletable.sort_by_key(|filter| order.may_match_restriction(filter));
     let first_restricting = matches.deletable.partition_point(|filter| !order.may_match_restriction(filter));
+    let mut is_absent = !has_matches;
     for (number, filter) in matches.deletable.iter().enumerate() {
         let explain = |failure, count| match (written.explain(connection, failure), count) {
             (failure, 0) => failure,
@@ -183,21 +173,27 @@ pub(super) async fn delete_others(
                 failure.not_at(NOTHING_WRITTEN).at(format_args!("after {count} relationships were deleted"))
             }
         };
-        if number == first_restricting && number + 1 < matches.deletable.len() {
+        if number == first_restricting && matches.deletable.len() > 1 {
             let asked_to_stop = pin!(async {
                 interrupt.asked().await;
                 interrupt.exit()
             });
-            let deleted = delete_as_job(&cluster, &matches.deletable[number..], written, asked_to_stop).await;
-            count += deleted.map_err(|failure| explain(failure, count))?;
+            let deleted = delete_as_job(&cluster, &matches.deletable, written, asked_to_stop).await;
+            if let Some(deleted) = deleted.map_err(|failure| explain(failure, count))? {
+                // A ban that matches from now on may have come with a grant, whose filter is already sent.
+                (count, is_absent) = (count + deleted, true);
+            }
         }
         let mut stopped = None;
-        let asked_to_stop = async {
-            interrupt.asked().await;
-            *stopped.insert(interrupt.exit())
+        let deleted = if is_absent {
+            delete_absent(&cluster, filter).await.map(|zookie| DeleteResult { count: 0, zookie, cut_short: None })
+        } else {
+            let asked_to_stop = async {
+                interrupt.asked().await;
+                *stopped.insert(interrupt.exit())
+            };
+            delete(&cluster, &cluster, at_once(filter.clone()), &WriteKey::random(), written, asked_to_stop).await
         };
-        let deleted =
-            delete(&cluster, &cluster, at_once(filter.clone()), &WriteKey::random(), written, asked_to_stop).await;
         let deleted = deleted.map_err(|failure| explain(failure, count))?;
         (count, zookie) = (count + deleted.count, deleted.zookie);
         if count > 0 {
