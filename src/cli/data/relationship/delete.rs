@@ -48,7 +48,7 @@ asking. Up to 100,000 are deleted in one write, which can hold up other requests
 with --in-steps, are deleted in steps, as a job if bans can match. If that is interrupted, repeat the command to delete the rest. \
 The command prints the previous zookie, and how to undo the deletion.
 
-If a source owns one of the relationships, none is deleted. With --skip-owned the others are, in one write for each relation, \
+If a source owns one of the relationships, none is deleted. With --skip-owned the others are, grants before bans, \
 and the output names those that stay. A filter is sent even if nothing matches, so that no later undo restores a matching \
 relationship.";
 
