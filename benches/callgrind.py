@@ -13,9 +13,9 @@ from harness import Cluster
 from harness.processes import Key
 
 # Not counted: work on timers that comes in bursts or grows with time, and so cannot be subtracted. None may call another.
-TASKS = ("Probes::run", "run_takeovers", "PlacementTask::run", "run_comparisons", "node::serve::live")
-BACKGROUND = ["*gc::Collector::step", "*Scrubber::verify", "*DBImpl::DumpStats()"]
-BACKGROUND += ["*" + task + "::{{closure}}" for task in (*TASKS, "PeerServiceServer<T>*StatusSvc<T>*::call")]
+TASKS = ("Probes>::run", "run_takeovers", "PlacementTask>::run", "run_comparisons", "node::serve::live")
+BACKGROUND = ["*gc::Collector>::step", "*Scrubber>::verify", "*DBImpl::DumpStats()"]
+BACKGROUND += ["*" + task + "::{closure#0}" for task in (*TASKS, "PeerServiceServer<*StatusSvc<*>::call")]
 # Nodes are slow under Valgrind, and stand still during a dump. Rare heartbeats also leave less idle work to subtract.
 SLOW_NODE = [
     "--heartbeat-ms=1000",
@@ -28,13 +28,13 @@ SLOW_NODE = [
 ]
 # Valgrind would count the instruction `rep movsb` once for each byte.
 WITHOUT_REP = "glibc.cpu.x86_rep_movsb_threshold=1000000000:glibc.cpu.x86_rep_stosb_threshold=1000000000"
-ALLOCATORS = {"malloc", "calloc", "realloc", "posix_memalign"} | {
-    f"mi_{name}{suffix}" for name in ("malloc", "zalloc", "realloc") for suffix in ("", "_aligned")
+ALLOCATORS = {"malloc", "calloc", "realloc", "posix_memalign", "mi_wmalloc_small", "mi_wzalloc_small"} | {
+    f"mi_{name}{suffix}" for name in ("malloc", "zalloc", "realloc", "rezalloc") for suffix in ("", "_aligned")
 }
 # Reading the clock is a system call only under Valgrind.
 CLOCKS = {"clock_gettime", "__gettimeofday_syscall", "time_syscall"}
 # Runs only while a node finds its timers late, and therefore queues calls. On a busy machine, a node under Valgrind does.
-OVERLOAD_QUEUE = "quorate_api::http2::backlog::Backlog<H>::run::{{closure}}"
+OVERLOAD_QUEUE = "<quorate_api::http2::backlog::Backlog<quorate_api::middleware_stack::ClientCalls>>::run::{closure#0}"
 # About what one run of that queue adds.
 QUEUE_INSTRUCTIONS = 25_000
 
