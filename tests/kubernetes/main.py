@@ -54,7 +54,7 @@ def install(release: Release) -> None:
     eventually("they join one that an operator has made", lambda: len(voter_ids(release, "quorate-0")) == 3)
     release.must("quorate-0", "quorate schema write - && quorate relationship touch doc:1#viewer@user:ann", SCHEMA)
 
-    lineage = release.status("quorate-0")["lineage"]
+    lineage = release.healthy_status("quorate-0")["lineage"]
     recovery = {"claim": "data-quorate-0", "abandonCluster": lineage}
     refused = release.helm(generation=2, recover=recovery)
     assert "of the old cluster still exists" in refused.stderr, refused
@@ -67,7 +67,7 @@ def install(release: Release) -> None:
     release.must("quorate-g2-0", "quorate cluster open")
     eventually("a recovered cluster has a learner and an edge", lambda: len(release.ready()) == 4 and release.ready("edge"))
     eventually("it has three voters and no problem", lambda: len(voter_ids(release, "quorate-g2-0")) == 3)
-    assert release.status("quorate-g2-0")["lineage"] != lineage
+    assert release.healthy_status("quorate-g2-0")["lineage"] != lineage
     release.must("quorate-g2-south-0", "quorate permission check doc:1 view user:ann")
     for changes, why in (({"generation": 1, "recover": {}}, "was given up"), ({"voters": {"replicas": 1}}, "cluster remove"),
                          ({"recover": recovery | {"claim": "data-quorate-1"}}, "begins a new generation")):
@@ -99,7 +99,7 @@ def rendered(release: Release) -> None:
     assert "QUORATE_CLUSTER_FORM=false" in release.must("quorate-0", "env")
     say("applied again, it replaces all pods, and permits no second cluster")
 
-    recovery = {"claim": "data-quorate-1", "abandonCluster": release.status("quorate-0")["lineage"]}
+    recovery = {"claim": "data-quorate-1", "abandonCluster": release.healthy_status("quorate-0")["lineage"]}
     delete_nodes(release)
     release.apply("--show-only", "templates/generation.yaml", generation=2, recover=recovery)
     release.apply(recover={})
@@ -129,7 +129,7 @@ def rollback(release: Release) -> None:
     assert len(release.ready().items() & before.items()) == 2 and len(voter_ids(release, "quorate-0")) == 3
     say("a rollback takes a mistake back")
 
-    members = release.status("quorate-0")["members"]
+    members = release.healthy_status("quorate-0")["members"]
     last = next(member["node_id"] for member in members if member["peer_address"].startswith("quorate-2."))
     release.must("quorate-0", f"quorate cluster remove {last}")
     eventually("a removed voter is not ready", lambda: "quorate-2" not in release.ready())

@@ -106,6 +106,10 @@ class Release:
         done = self.within(pod, "quorate cluster status --check --json")
         return json.loads(done.stdout) if done.returncode == 0 else None
 
+    def healthy_status(self, pod: str) -> Any:
+        """The status of the cluster. Fails with the cluster's problems, if it has any."""
+        return json.loads(self.must(pod, "quorate cluster status --check --json"))
+
     def lose_volumes(self, *pods: str) -> None:
         self.kubectl("delete", "pvc", "--wait=false", *(f"data-{pod}" for pod in pods))
         self.kubectl("delete", "pod", *pods)
