@@ -211,6 +211,15 @@ fn no_file_is_long() {
 }
 
 #[test]
+fn no_protocol_imports_the_file_that_java_cannot_compile() {
+    const EXCLUDED: &str = "quorate/v1/schema.proto";
+    assert!(read("docs/examples/lists/pom.xml").contains(&format!("<exclude>{EXCLUDED}</exclude>")));
+    let import = format!("import \"{EXCLUDED}\"");
+    let importers = files("proto/quorate/v1", "proto").into_iter().filter(|name| read(name).contains(&import));
+    report(importers.map(|name| format!("{name} imports {EXCLUDED}, which the manual's pom.xml leaves out")).collect());
+}
+
+#[test]
 fn own_protocols_explain_every_call() {
     let complaints = files("proto/quorate", "proto").into_iter().flat_map(|name| {
         let text = read(&name);

@@ -220,11 +220,7 @@ fn to_content(content: Content) -> Result<CopyContent, Error> {
         Content::Relationships(relationships) => to_tuples(relationships)?,
         Content::Schema(text) => CopyContent::Schema { text: readable(text)? },
         Content::Rollout(rollout) => {
-            let by = match rollout.by() {
-                wire::RolloutBy::Subject => RolloutBy::Subject,
-                wire::RolloutBy::Resource => RolloutBy::Resource,
-                wire::RolloutBy::Unspecified => return Err(invalid("`by` must be set")),
-            };
+            let by = if rollout.by_resource { RolloutBy::Resource } else { RolloutBy::Subject };
             let share = RolloutShare::new(rollout.share).ok_or_else(|| invalid("`share` is above 100%"))?;
             let (written_at, text) = (Revision::new(rollout.written_at), readable(rollout.text)?);
             CopyContent::Rollout(Some(CopiedRollout { written_at, text, by, share }))

@@ -371,14 +371,10 @@ fn schema_of(view: &dyn ReadView) -> Result<wire::CopiedSchema, Error> {
     let Some(rollout) = releases.rollout else { return Ok(wire::CopiedSchema { text, rollout: None }) };
     let kept = releases.kept(rollout.version).map(|kept| metadata.kept_schema(kept.kept_at)).transpose()?.flatten();
     let kept = kept.ok_or_else(|| Error::new(ErrorCode::Internal, "the version of the rollout has no text"))?;
-    let by = match rollout.by {
-        RolloutBy::Subject => wire::RolloutBy::Subject,
-        RolloutBy::Resource => wire::RolloutBy::Resource,
-    };
     let rollout = wire::CopiedRollout {
         written_at: rollout.version.written_at().index(),
         text: kept.text.to_string(),
-        by: by.into(),
+        by_resource: rollout.by == RolloutBy::Resource,
         share: rollout.share.hundredths().into(),
     };
     Ok(wire::CopiedSchema { text, rollout: Some(rollout) })

@@ -14227,8 +14227,9 @@ pub struct CopiedRollout {
     /// The text of the version.
     #[prost(string, tag = "2")]
     pub text: ::prost::alloc::string::String,
-    #[prost(enumeration = "RolloutBy", tag = "3")]
-    pub by: i32,
+    /// Whether the version is chosen by the resource; otherwise by the subject.
+    #[prost(bool, tag = "3")]
+    pub by_resource: bool,
     /// The share of checks, in hundredths of a percent.
     #[prost(uint32, tag = "4")]
     pub share: u32,

@@ -143,9 +143,9 @@ async fn a_copy_follows_removed_relations_rollouts_and_suspensions_in_order() {
         .unwrap();
     regions.save("narrow.zed", &SCHEMA.replace("view = viewer + owner", "view = owner"));
     let kept = regions.change("schema write narrow.zed --candidate --json").await.json();
-    let start = format!("schema rollout start {} --by subject --share 50%", kept["version"].as_str().unwrap());
-    for line in [&start, "schema rollout back", "subject resume user:ann --all-stores", &start, "schema rollout finish"]
-    {
+    let start = |by| format!("schema rollout start {} --by {by} --share 50%", kept["version"].as_str().unwrap());
+    let resume = "subject resume user:ann --all-stores";
+    for line in [&start("subject"), "schema rollout back", resume, &start("resource"), "schema rollout finish"] {
         regions.change(line).await;
         done(regions.migrate("").await);
         done(regions.at_copy("migrate verify").await);
