@@ -33,14 +33,16 @@ type Messages<T> = BoxStream<'static, Result<T, Status>>;
 struct DetachedStream(Arc<Mutex<Option<Messages<Bytes>>>>);
 
 /// Moves the messages of `response` into its extensions. A server without [`encode_detached_stream`] answers with an error.
-pub fn detach_stream<T: Send + 'static>(
-    mut response: Response<Messages<T>>,
+///
+/// `encode` must give the bytes of an `M`, the message of the call.
+pub fn detach_stream<T: Send + 'static, M: Send + 'static>(
+    response: Response<Messages<T>>,
     encode: impl FnMut(T) -> Bytes + Send + 'static,
-) -> Response<Messages<T>> {
+) -> Response<Messages<M>> {
     let error = stream::once(async { Err(Status::internal("the server did not encode a detached stream")) });
-    let messages = std::mem::replace(response.get_mut(), error.boxed()).map_ok(encode).boxed();
-    response.extensions_mut().insert(DetachedStream(Arc::new(Mutex::new(Some(messages)))));
-    response
+    let (metadata, messages, mut extensions) = response.into_parts();
+    extensions.insert(DetachedStream(Arc::new(Mutex::new(Some(messages.map_ok(encode).boxed())))));
+    Response::from_parts(metadata, error.boxed(), extensions)
 }
 
 /// Gives a response from [`detach_stream`] its body. Any other response stays the same.

@@ -10,14 +10,14 @@ use quorate_core::model::{Error, ErrorCode};
 use quorate_io::detach_stream;
 use quorate_runtime::request_attributes::note_request;
 use quorate_service::{Services, WatchStart};
-use quorate_wire::CallMessage;
 use quorate_wire::authzed::v1::watch_service_server::WatchService;
 use quorate_wire::authzed::v1::{WatchRequest, WatchResponse};
 use quorate_wire::metadata;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
-use super::{call, convert};
+use super::call;
+use super::convert::{self, WatchMessage};
 use crate::audit::summary;
 use crate::key_binding::{binding, require_watch};
 use crate::to_status;
@@ -58,12 +58,12 @@ fn require_history(services: &Services, start: &WatchStart, followed: &[u8]) -> 
 }
 
 /// Adds the hash of the history to a message with a token.
-fn with_history_hash(services: &Services, mut response: WatchResponse) -> Result<WatchResponse, Error> {
-    if let Some(token) = &response.changes_through {
+fn with_history_hash(services: &Services, mut message: WatchMessage) -> Result<WatchMessage, Error> {
+    if let Some(token) = &message.rest.changes_through {
         let hash = history_hash(services, &token.token)?;
-        add_history_hash(&mut response, hash);
+        add_history_hash(&mut message.rest, hash);
     }
-    Ok(response)
+    Ok(message)
 }
 
 impl WatchService for Watch {
@@ -90,7 +90,7 @@ impl WatchService for Watch {
             if followed.is_some() { with_history_hash(&services, response) } else { Ok(response) }
         };
         let responses = events.map(move |event| event.and_then(&to_response).map_err(to_status));
-        Ok(detach_stream(Response::new(responses.boxed()), CallMessage::into_bytes))
+        Ok(detach_stream(Response::new(responses.boxed()), WatchMessage::into_bytes))
     }
 }
 

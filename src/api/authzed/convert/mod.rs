@@ -20,4 +20,4 @@ pub(super) use relationships::{
 };
 pub(crate) use relationships::{to_updates, to_zed_token};
 pub(crate) use watch::from_update;
-pub(super) use watch::{from_watch, to_watch};
+pub(super) use watch::{WatchMessage, from_watch, to_watch};

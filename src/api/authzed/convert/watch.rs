@@ -1,5 +1,7 @@
 //! Converts the watch requests of `authzed.api.v1` to the types of the services, and watch events to messages.
 
+use prost::Message as _;
+use prost::bytes::Bytes;
 use prost_types::Struct;
 use quorate_convert::{from_json_text, from_tuple, revision_metadata};
 use quorate_core::model::{Error, ErrorCode, Language, TupleUpdate, TypeName, UpdateKind, WriteRecord};
@@ -63,37 +65,56 @@ fn to_kinds(kinds: &[i32]) -> Result<WatchKinds, Error> {
     Ok(wanted)
 }
 
+/// A `WatchResponse` whose updates are not converted yet.
+pub(in crate::authzed) struct WatchMessage {
+    updates: Vec<TupleUpdate>,
+    /// All other fields.
+    pub(in crate::authzed) rest: wire::WatchResponse,
+}
+
+impl WatchMessage {
+    /// Encodes one update at a time, which reuses its memory: concatenated messages of Protobuf decode as one. A whole
+    /// `WatchResponse` takes several times the memory, which a small node returns to the system, and gets again for the next watch.
+    pub(in crate::authzed) fn into_bytes(self) -> Bytes {
+        const TYPICAL_UPDATE_BYTES: usize = 128;
+        let mut bytes = Vec::with_capacity(self.updates.len() * TYPICAL_UPDATE_BYTES + self.rest.encoded_len());
+        let mut part = wire::WatchResponse::default();
+        for update in &self.updates {
+            part.updates.clear();
+            part.updates.push(from_update(update));
+            part.encode(&mut bytes).expect("a vector grows");
+        }
+        self.rest.encode(&mut bytes).expect("a vector grows");
+        bytes.into()
+    }
+}
+
 /// One message; `with_records`, also with the record of its write.
-pub(in crate::authzed) fn from_watch(event: WatchEvent, with_records: bool) -> wire::WatchResponse {
+pub(in crate::authzed) fn from_watch(event: WatchEvent, with_records: bool) -> WatchMessage {
     let all_metadata = |metadata: Option<Struct>, record: Option<WriteRecord>| {
         revision_metadata(metadata, record.filter(|_| with_records).map(from_record))
     };
-    match event {
-        WatchEvent::Snapshot { updates } => {
-            wire::WatchResponse { updates: updates.iter().map(from_update).collect(), ..Default::default() }
-        }
+    let through = |zookie| wire::WatchResponse { changes_through: Some(to_zed_token(zookie)), ..Default::default() };
+    let (updates, rest) = match event {
+        WatchEvent::Snapshot { updates } => (updates, wire::WatchResponse::default()),
         WatchEvent::Tuples { updates, metadata_json, record, zookie } => {
             let metadata = from_json_text(&metadata_json);
-            wire::WatchResponse {
-                updates: updates.iter().map(from_update).collect(),
-                changes_through: Some(to_zed_token(zookie)),
+            let rest = wire::WatchResponse {
                 optional_transaction_metadata: metadata.clone(),
                 full_revision_metadata: all_metadata(metadata, record),
-                ..Default::default()
-            }
+                ..through(zookie)
+            };
+            (updates, rest)
         }
-        WatchEvent::Schema { record, zookie } => wire::WatchResponse {
-            changes_through: Some(to_zed_token(zookie)),
-            schema_updated: true,
-            full_revision_metadata: all_metadata(None, record),
-            ..Default::default()
-        },
-        WatchEvent::Checkpoint { zookie } => wire::WatchResponse {
-            changes_through: Some(to_zed_token(zookie)),
-            is_checkpoint: true,
-            ..Default::default()
-        },
-    }
+        WatchEvent::Schema { record, zookie } => {
+            let full_revision_metadata = all_metadata(None, record);
+            (Vec::new(), wire::WatchResponse { schema_updated: true, full_revision_metadata, ..through(zookie) })
+        }
+        WatchEvent::Checkpoint { zookie } => {
+            (Vec::new(), wire::WatchResponse { is_checkpoint: true, ..through(zookie) })
+        }
+    };
+    WatchMessage { updates, rest }
 }
 
 /// The fields of a `quorate.v1.WriteRecord`, as its JSON has them.
@@ -147,6 +168,21 @@ mod tests {
             assert_eq!(update.operation(), told);
             let relationship = update.relationship.expect("it names one");
             assert_eq!(relationship.optional_expires_at.expect("kept").seconds, 1_700_000_000);
+        }
+    }
+
+    #[test]
+    fn a_message_has_the_same_bytes_as_the_whole_response() {
+        let rest = wire::WatchResponse {
+            changes_through: Some(wire::ZedToken { token: "abc".to_owned() }),
+            optional_transaction_metadata: from_json_text(r#"{"ticket": 7}"#),
+            ..Default::default()
+        };
+        for count in [0, 1, 3] {
+            let text = |number| format!("document:{}#viewer@user:b", "a".repeat(1 + 200 * number));
+            let updates: Vec<_> = (0..count).map(|number| update(UpdateKind::Delete, &text(number))).collect();
+            let whole = wire::WatchResponse { updates: updates.iter().map(from_update).collect(), ..rest.clone() };
+            assert_eq!(WatchMessage { updates, rest: rest.clone() }.into_bytes(), whole.encode_to_vec());
         }
     }
 
