@@ -179,7 +179,7 @@ mod tests {
             ..Default::default()
         };
         for count in [0, 1, 3] {
-            let text = |number| format!("document:{}#viewer@user:b", "a".repeat(1 + 200 * number));
+            let text = |number: usize| format!("document:{}#viewer@user:b", "a".repeat(1 + 200 * number));
             let updates: Vec<_> = (0..count).map(|number| update(UpdateKind::Delete, &text(number))).collect();
             let whole = wire::WatchResponse { updates: updates.iter().map(from_update).collect(), ..rest.clone() };
             assert_eq!(WatchMessage { updates, rest: rest.clone() }.into_bytes(), whole.encode_to_vec());
