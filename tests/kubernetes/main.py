@@ -208,6 +208,8 @@ def life(release: Release) -> None:
     release.kubectl("delete", "pvc", "--all")
     say("all volumes are gone")
     release.change(generation=2, restore={"from": PLACE})
+    assert "CLUSTER_CLOSED" in release.must("quorate-g2-0", "quorate cluster status --json")
+    release.must("quorate-g2-0", "quorate cluster open")
     eventually("the restored cluster has three voters and no problem", lambda: len(voter_ids(release, "quorate-g2-0")) == 3)
     lost = load.lost()
     seconds = max(load.acknowledged.values()) - min(lost.values()) if lost else 0
@@ -222,7 +224,7 @@ def passes(part: Callable[[Release], None]) -> bool:
     release = Release(part.__name__)
     try:
         part(release)
-    except (AssertionError, subprocess.TimeoutExpired):
+    except (AssertionError, TimeoutError, subprocess.TimeoutExpired):
         say(f"FAILED\n{traceback.format_exc()}{release.describe()}")
         return False
     say("ok")
