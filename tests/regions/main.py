@@ -294,7 +294,7 @@ def cost(lab, _):
             "|---|---|---|---|---|"]
     for node in lab.nodes:
         # What needs no other node: to start a command, to connect, to answer.
-        local = median(lambda _: node.quorate(*check).seconds)
+        local = median(lambda _: node.quorate(*check, "--consistency", "minimize").seconds)
 
         def fresh(turn):
             wrote = first.quorate("relationship", "touch", f"document:cost-{turn}#viewer@user:tom", "--json")
