@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_core::model::{Lineage, NodeIdentity, Revision, StoreUlid, TimestampMs};
+use quorate_core::model::{Lineage, NodeIdentity, Revision, StoreRecord, TimestampMs};
 use quorate_state_machine::apply::{Applier, Apply as _};
 use quorate_state_machine::entry::Entry;
 use quorate_state_machine::{CommandBody, FoundingKind, InitialAccess, NodeAddress, TrailHead, codec};
@@ -55,11 +55,18 @@ pub struct Replay {
     applier: Applier<RocksStore>,
     lineage: Lineage,
     /// The store whose deletion is the last entry to apply.
-    last_deletion: Option<StoreUlid>,
+    last_deletion: Option<StoreRecord>,
 }
 
 fn damaged(what: String) -> RestoreError {
     StoreError::Corrupt { location: "the log of the backup", what }.into()
+}
+
+/// An entry before the store's creation deletes an earlier store with the same id, which has moved away.
+fn deletes(entry: &Entry, store: &StoreRecord) -> bool {
+    let body = entry.command().map(|command| command.body.change());
+    entry.position.index > store.created_at.index()
+        && matches!(body, Some(CommandBody::DeleteStore(deletion)) if deletion.ulid == store.ulid)
 }
 
 impl Replay {
@@ -77,7 +84,7 @@ impl Replay {
     }
 
     /// Ends the log with the deletion of this store, if it has that. Later entries would let the store's history go.
-    pub fn end_with_deletion_of(&mut self, store: StoreUlid) {
+    pub fn end_with_deletion_of(&mut self, store: StoreRecord) {
         self.last_deletion = Some(store);
     }
 
@@ -121,8 +128,7 @@ impl Replay {
                 break;
             }
             (size, expected) = (size + 1 + tuples_of(&entry), hash);
-            let body = entry.command().map(|command| command.body.change());
-            is_whole = !matches!(body, Some(CommandBody::DeleteStore(it)) if Some(it.ulid) == self.last_deletion);
+            is_whole = !self.last_deletion.as_ref().is_some_and(|store| deletes(&entry, store));
             batch.push(entry);
             if size >= BATCH_SIZE {
                 self.apply_batch(&std::mem::take(&mut batch), expected)?;

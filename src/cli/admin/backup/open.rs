@@ -11,8 +11,7 @@ use quorate_cli_common::failure::Failure;
 use quorate_cli_common::output::{note, progress};
 use quorate_cli_common::past::{BackupChoice, ServedBackup};
 use quorate_convert::Zookie;
-use quorate_core::model::Lineage;
-use quorate_core::model::{StoreRef, TimestampMs};
+use quorate_core::model::{Lineage, StoreRecord, StoreRef, TimestampMs};
 use quorate_raft::{BackupState, Replay};
 
 use super::state::{expected, plain, point_of, taken, time_text, unopened};
@@ -56,8 +55,8 @@ async fn load_files(source: &Source, plan: Plan) -> Result<Loaded, BackupError> 
     Ok(Loaded { plan, state, files })
 }
 
-/// Loads exactly `target`. Without a limit, the log ends at the deletion of the store that is `copied`.
-async fn load(source: &Source, target: Target<'_>, copied: Option<&StoreRef>) -> Result<Loaded, BackupError> {
+/// Loads exactly `target`. The log ends early at the deletion of the store `last_of`.
+async fn load(source: &Source, target: Target<'_>, last_of: Option<&StoreRecord>) -> Result<Loaded, BackupError> {
     if let Location::Repository(_) = source.location {
         return load_files(source, Planner::new(&source.listing).plan(target)?).await;
     }
@@ -69,8 +68,8 @@ async fn load(source: &Source, target: Target<'_>, copied: Option<&StoreRef>) ->
     let open = |files: &TemporaryDirectory, expected| {
         let mut state =
             Replay::open(&files.path().join("full"), files.path(), expected).map_err(|error| unopened(&error))?;
-        if let (Target::Latest | Target::BackupWithLog(_), Some(StoreRef::Ulid(store))) = (target, copied) {
-            state.end_with_deletion_of(*store);
+        if let Some(store) = last_of {
+            state.end_with_deletion_of(store.clone());
         }
         Ok(state)
     };
@@ -89,7 +88,7 @@ impl OpenBackup {
         copied: Option<&StoreRef>,
     ) -> Result<Self, Failure> {
         let source = Arc::new(Source::open(address, key_file).await?);
-        match load(&source, target, copied).await {
+        match load(&source, target, None).await {
             Ok(loaded) => {
                 let has_log = loaded.plan.full.is_continuous() || !loaded.plan.segments.is_empty();
                 Self::serve(source, loaded, has_log, target, copied).await
@@ -114,16 +113,19 @@ impl OpenBackup {
 
     /// Opens the last state of a store that may be deleted. Once history has passed the deletion, the latest state no longer
     /// has it, but an earlier backup may. One that cannot be read is passed over only for one that has the deletion.
-    pub async fn open_last_of(address: &Path, key_file: Option<&Path>, store: &StoreRef) -> Result<Self, Failure> {
+    pub async fn open_last_of(address: &Path, key_file: Option<&Path>, store: &StoreRecord) -> Result<Self, Failure> {
+        let called = StoreRef::Ulid(store.ulid);
         let source = Arc::new(Source::open(address, key_file).await?);
         let earlier = Planner::new(&source.listing).latest_first().into_iter().map(Target::BackupWithLog);
         let (mut unread, mut lacks_store) = (None, None);
         for target in std::iter::once(Target::Latest).chain(earlier) {
             match load(&source, target, Some(store)).await {
                 Err(error) => unread = unread.or(Some(failure(error))),
-                Ok(loaded) => {
+                Ok(mut loaded) => {
+                    // A store that moves away and back keeps its id, so the deletion of that id may be another store's.
+                    loaded.state.deleted.retain(|gone| gone.record.id == store.id);
                     let has_log = !loaded.plan.segments.is_empty();
-                    match Self::serve(Arc::clone(&source), loaded, has_log, target, Some(store)).await {
+                    match Self::serve(Arc::clone(&source), loaded, has_log, target, Some(&called)).await {
                         Ok(opened) if opened.server.has_deletion || unread.is_none() => return Ok(opened),
                         Ok(_) => break,
                         Err(failure) => lacks_store = lacks_store.or(Some(failure)),

@@ -27,9 +27,6 @@ use super::failure;
 pub struct Moment(pub(crate) Target<'static>);
 
 impl Moment {
-    /// The last one that is there.
-    pub const LATEST: Self = Self(Target::Latest);
-
     pub fn at(time: TimestampMs) -> Self {
         Self(Target::Time(time.0))
     }

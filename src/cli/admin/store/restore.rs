@@ -15,7 +15,7 @@ use quorate_cli_common::output::{counted, note, print_answer, progress};
 use quorate_cli_migrate::{StoreWriter, copy_restrictions, report_restore};
 use quorate_core::model::{Error, ErrorCode, StoreName, StoreRef};
 use quorate_core::mutant::Mutant;
-use quorate_service::StoreRecords;
+use quorate_service::{StoreReader, StoreRecords};
 use quorate_wire::openfga::v1::ListStoresRequest;
 use quorate_wire::quorate::v1::{
     CompleteStoreRequest, CreateStoreRequest, DeleteStoreRequest, DeletedStoreCopy, GetStoreRequest,
@@ -33,7 +33,7 @@ Examples:
 The state comes from a continuous backup, or from the first backup after that time. It becomes a new store with a new id, \
 which \
 answers only when it is complete. Whoever was suspended then, or is suspended today, is suspended in it. All other revocations \
-since that time are undone in it. The key needs the scopes `admin`, `read` and `suspend`, and TMPDIR room \
+since that time are undone in it. The key needs the scopes `admin`, `read`, `write`, `schema` and `suspend`, and TMPDIR room \
 for the whole backup.";
 
 #[derive(Debug, clap::Args)]
@@ -70,12 +70,24 @@ struct Original {
 }
 
 impl Original {
-    async fn open(cluster: &ConnectionArgs, args: &RestoreArgs, called: StoreRef, at: Moment) -> Result<Self, Failure> {
-        let (from, key_file) = (&args.from, args.decrypt_with.as_deref());
-        let backup = match at {
-            Moment::LATEST => OpenBackup::open_last_of(from, key_file, &called).await?,
-            at => OpenBackup::open(from, key_file, at, Some(&called)).await?,
-        };
+    /// The state to restore.
+    async fn open(cluster: &ConnectionArgs, args: &RestoreArgs) -> Result<Self, Failure> {
+        let backup = OpenBackup::open(&args.from, args.decrypt_with.as_deref(), args.at, Some(&args.which)).await?;
+        Self::in_backup(cluster, backup, &args.which).await
+    }
+
+    /// The last state of the same store.
+    async fn open_last(&self, cluster: &ConnectionArgs, args: &RestoreArgs) -> Result<Self, Failure> {
+        let store = &self.reader().store;
+        let backup = OpenBackup::open_last_of(&args.from, args.decrypt_with.as_deref(), store).await?;
+        Self::in_backup(cluster, backup, &StoreRef::Ulid(store.ulid)).await
+    }
+
+    fn reader(&self) -> &StoreReader {
+        self.backup.server.copied.as_ref().expect("the backup was opened for this store")
+    }
+
+    async fn in_backup(cluster: &ConnectionArgs, backup: OpenBackup, called: &StoreRef) -> Result<Self, Failure> {
         let served = cluster.redirected(backup.server.address.to_string(), backup.server.key.clone());
         let store = find(&served.open(DEFAULT_TIMEOUT)?, &called.to_string()).await?;
         let store = store.ok_or_else(|| Failure::new(format!("the backup has no store {called}")))?;
@@ -111,7 +123,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RestoreArgs) -> Resul
     let prepared = interrupt.unless_interrupted(async {
         // Before the backup is read, which may take long.
         require_free(&cluster, &args.name.as_ref().map_or_else(|| args.which.to_string(), ToString::to_string)).await?;
-        let original = Original::open(connection, &args, args.which.clone(), args.at).await?;
+        let original = Original::open(connection, &args).await?;
         let name = args.name.as_ref().map_or_else(|| original.store.name.clone(), ToString::to_string);
         require_free(&cluster, &name).await?;
         let display_name = display_name(&cluster, &original.store, &name).await?;
@@ -228,7 +240,7 @@ fn report_deleted_copy(DeletedStoreCopy { id, name, suspensions, subjects }: &De
 
 /// Copies the records of the original as they are. Returns the number of relationships that have not expired.
 async fn copy_records(cluster: &ConnectionArgs, original: &Original, copy: &Store) -> Result<u64, Failure> {
-    let reader = original.backup.server.copied.clone().expect("the backup was opened for this store");
+    let reader = original.reader().clone();
     let (sender, mut receiver) = tokio::sync::mpsc::channel(1);
     let reading = tokio::task::spawn_blocking(move || {
         let ended = |_| Error::new(ErrorCode::Unavailable, "the restore has ended");
@@ -280,7 +292,7 @@ async fn fill(
     let mut newest = today.clone().unwrap_or_else(|| original.store.clone());
     if today.is_none() {
         // It is deleted. A backup that has the deletion knows who was suspended then.
-        let unknown = match Original::open(cluster, args, reference(&original.store)?, Moment::LATEST).await {
+        let unknown = match original.open_last(cluster, args).await {
             Ok(last) => {
                 newest = last.store.clone();
                 if !Mutant::RestoredStoreForgetsLast.is_on() {

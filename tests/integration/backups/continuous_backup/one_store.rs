@@ -140,6 +140,37 @@ async fn a_store_is_restored_with_its_last_suspensions_after_its_history_is_coll
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_store_that_has_moved_away_and_back_is_restored_with_its_last_suspensions() {
+    let (cluster, other) = (Cluster::form(1).await, Cluster::form(1).await);
+    let (continuous, single) = (Place::directory(), Place::directory());
+    let shipper = continuous.ship(&cluster, &[]);
+    shipper.says("wrote the full backup").await;
+    a_day(&cluster, &single, "spicedb").await;
+    let move_to = |to: &Cluster| format!("store move acme --to {} --switch true --yes", to.nodes[0].client_address);
+    done(&cluster, &move_to(&other)).await;
+    done(&cluster, "store delete acme --yes").await;
+    done(&other, &move_to(&cluster)).await;
+    let then = now().await;
+    let back_up = format!("backup create --to {}", single.address);
+    done(&cluster, &back_up).await;
+    done(&cluster, "subject suspend user:ann --reason theft --store acme").await;
+    done(&cluster, "store delete acme --yes").await;
+    shipped(&cluster, 0, &write(&cluster, 0, TOM).await).await;
+    shipper.stop().await;
+
+    let restore =
+        |from: &Place, name| format!("store restore acme --from {} --at {then} --as {name} --json", from.address);
+    // That backup has only the first deletion of the id.
+    let refused = ran(&cluster, &restore(&single, "early")).await;
+    assert!(refused.code == Some(1) && refused.err.contains("ends before the store's deletion"), "{refused:?}");
+    done(&cluster, &back_up).await;
+    for (from, name) in [(&continuous, "continuous"), (&single, "single")] {
+        assert_eq!(done(&cluster, &restore(from, name)).await.json()["sealed"], false, "{name}");
+        assert_eq!(viewers(&cluster, name).await, ["max", "late"], "{name}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn its_deletion_in_an_earlier_cluster_does_not_stand_for_the_last_one() {
     let mut cluster = Cluster::form(1).await;
     let place = Place::directory();
