@@ -72,15 +72,17 @@ impl AccessArgs {
 }
 
 pub(super) async fn run(args: RecoverArgs) -> Result<Exit, Failure> {
-    let recovery = Recovery::prepare(&args.data_dir).await.map_err(|error| Failure::new(error.to_string()))?;
+    let old_cluster = if args.clone { OldCluster::Kept } else { OldCluster::Abandoned };
+    let recovery =
+        Recovery::prepare(&args.data_dir, old_cluster).await.map_err(|error| Failure::new(error.to_string()))?;
     let report = recovery.report().clone();
     let old = format!("{:016x}", report.membership.lineage);
     let print_result = |founded: Option<Lineage>| {
         if args.json { print_line(document(&report, founded)) } else { print_line(summary(&report)) }
     };
-    let old_cluster = match args.abandon_cluster.as_deref() {
-        None if args.clone => OldCluster::Kept,
-        Some(named) if named == old => OldCluster::Abandoned,
+    match args.abandon_cluster.as_deref() {
+        None if args.clone => {}
+        Some(named) if named == old => {}
         Some(named) => {
             let message = format!("nothing was changed: this node belongs to cluster {old}, not to {named}");
             return Err(Failure::usage(message));
@@ -100,8 +102,8 @@ pub(super) async fn run(args: RecoverArgs) -> Result<Exit, Failure> {
             );
             return Err(Failure::usage("nothing was changed: this needs --abandon-cluster").hint(hint));
         }
-    };
-    let founded = recovery.perform(args.access.initial_access(), old_cluster).await.map_err(|error| {
+    }
+    let founded = recovery.perform(args.access.initial_access()).await.map_err(|error| {
         Failure::new(error.to_string())
             .hint("start the node, or repeat the command, to see which cluster it belongs to")
     })?;

@@ -174,15 +174,22 @@ impl Survivor {
             fence: log.fence().map_err(ReplicaError::from)?,
             end_unverified,
         };
-        let voters: Vec<NodeId> = members.voter_ids().collect();
         if members.get_node(&node_id).is_none() || applied.retired.contains(&node_id) {
             return Err(SurvivorError::NotAMember { node_id });
         }
-        if voters == [node_id] && report.fence.is_none() && !end_unverified {
-            return Err(SurvivorError::NothingLost { node_id });
-        }
         let term = vote.map_or(0, |vote| vote.leader_id.term);
         Ok(Self { log, state, options, members, term, report })
+    }
+
+    /// Refuses a node that is its whole quorum, and intact. Such a node needs no recovery, but can be cloned.
+    pub fn require_loss(&self) -> Result<(), SurvivorError> {
+        let node_id = self.report.membership.node_id;
+        let is_intact = self.report.fence.is_none() && !self.report.end_unverified;
+        if is_intact && self.members.voter_ids().eq([node_id]) {
+            Err(SurvivorError::NothingLost { node_id })
+        } else {
+            Ok(())
+        }
     }
 
     /// The data that the node holds.

@@ -196,7 +196,7 @@ async fn a_node_that_cannot_stand_for_its_cluster_is_refused() {
         async move {
             let dir = tempfile::tempdir().unwrap();
             node(dir.path(), &log, applied).await;
-            survivor(dir.path()).await.map(|_| ())
+            survivor(dir.path()).await?.require_loss()
         }
     };
     for applied in [1, 2] {

@@ -29,16 +29,17 @@ pub enum RecoverError {
 pub struct Recovery {
     data: DataDir,
     survivor: Survivor,
+    old: OldCluster,
 }
 
 impl Recovery {
     /// Locks the directory of a stopped node and reads its data. Changes nothing that a start would not.
     #[inline(never)]
-    pub fn prepare(dir: &Path) -> BoxFuture<'_, Result<Self, RecoverError>> {
-        Box::pin(Self::open(dir))
+    pub fn prepare(dir: &Path, old: OldCluster) -> BoxFuture<'_, Result<Self, RecoverError>> {
+        Box::pin(Self::open(dir, old))
     }
 
-    async fn open(dir: &Path) -> Result<Self, RecoverError> {
+    async fn open(dir: &Path, old: OldCluster) -> Result<Self, RecoverError> {
         let nobody = || RecoverError::Nobody(dir.display().to_string());
         // Before the lock, which would leave a file in a directory of something else.
         if !holds_data(dir) {
@@ -47,7 +48,10 @@ impl Recovery {
         let data = DataDir::open(dir)?;
         let identity = data.identity()?.ok_or_else(nobody)?;
         let survivor = Survivor::open(data.path(), identity.membership, StoreOptions::default()).await?;
-        Ok(Self { data, survivor })
+        if old == OldCluster::Abandoned {
+            survivor.require_loss()?;
+        }
+        Ok(Self { data, survivor, old })
     }
 
     /// The data that the node holds.
@@ -58,17 +62,13 @@ impl Recovery {
     /// Founds the new cluster in place of the old data, which is set aside. If interrupted, the node stays as it was,
     /// or its next start finishes the founding.
     #[inline(never)]
-    pub fn perform(
-        self,
-        access: InitialAccess,
-        old: OldCluster,
-    ) -> BoxFuture<'static, Result<NodeIdentity, RecoverError>> {
-        Box::pin(self.found(access, old))
+    pub fn perform(self, access: InitialAccess) -> BoxFuture<'static, Result<NodeIdentity, RecoverError>> {
+        Box::pin(self.found(access))
     }
 
     /// Creates the new cluster, with a random lineage, and installs its data in the directory.
-    async fn found(self, access: InitialAccess, old: OldCluster) -> Result<NodeIdentity, RecoverError> {
-        let Self { data, survivor } = self;
+    async fn found(self, access: InitialAccess) -> Result<NodeIdentity, RecoverError> {
+        let Self { data, survivor, old } = self;
         // Never 0, which stands for "none" between nodes.
         let lineage = Lineage(rand::random::<u64>().max(1));
         let into = data.begin_founding()?;
@@ -89,7 +89,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("founding")).unwrap();
         for directory in [dir.path(), &dir.path().join("missing")] {
-            assert!(matches!(Recovery::prepare(directory).await, Err(RecoverError::Nobody(_))));
+            assert!(matches!(Recovery::prepare(directory, OldCluster::Kept).await, Err(RecoverError::Nobody(_))));
         }
         let left: Vec<_> = fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         assert_eq!(left, ["founding"]);

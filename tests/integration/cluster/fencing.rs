@@ -126,6 +126,22 @@ async fn copies_of_all_volumes_leave_their_originals_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_only_node_needs_no_recovery_but_can_be_cloned() {
+    let mut cluster = Cluster::form(1).await;
+    cluster.client(0).write([touch(GRANT)]).await.unwrap();
+    let lineage = cluster.status(0).await.lineage;
+    assert!(cluster.nodes[0].stop().await.success());
+    let refused = recover(&cluster.nodes[0].data, &lineage).await;
+    assert!(refused.code == Some(1) && refused.err.contains("start it"), "{refused:?}");
+    let copy = copy_of(&mut cluster, 0);
+    let cloned = clone_cluster(&cluster.nodes[copy].data).await;
+    assert_eq!(cloned.code, Some(0), "{cloned:?}");
+    assert_eq!(cluster.nodes[copy].start().await, "member");
+    assert_ne!(cluster.status(copy).await.lineage, lineage);
+    assert!(allows(&cluster, copy, CHECK).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_of_the_only_node_can_become_a_cluster() {
     let mut cluster = Cluster::form(1).await;
     let lineage = cluster.status(0).await.lineage;
