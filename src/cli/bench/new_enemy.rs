@@ -329,8 +329,13 @@ pub(super) async fn run(args: &BenchArgs) -> Result<Exit, Failure> {
     let mut interrupt = Interrupt::listen()?;
     let cluster = args.connection.without_store().open(DEFAULT_TIMEOUT)?;
     let name = store_name(&args.connection);
-    let request =
-        CreateStoreRequest { name: name.clone(), language: "openfga".to_owned(), ..CreateStoreRequest::default() };
+    // The keys of the last run's edges are meant to reach this store too.
+    let request = CreateStoreRequest {
+        name: name.clone(),
+        language: "openfga".to_owned(),
+        reuse_name: true,
+        ..CreateStoreRequest::default()
+    };
     // Not interrupted: only the answer tells that the store is this run's, and may be deleted.
     let store = match cluster.write(async |node| node.stores().create_store(request.clone()).await).await {
         Ok(answer) => answer.store.unwrap_or_default().id,
