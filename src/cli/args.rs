@@ -35,6 +35,7 @@ Exit codes:
   4  unknown whether a write took effect
   5  `zookie inspect`: not a zookie     7  ... of a newer version
   6  ... damaged                        8  ... of another cluster
+  9  `relationship undo`: some access is left, or a change was held back
   130, 143  stopped by Ctrl-C or a signal before it was done
 
 With --json, errors are JSON documents on standard error, each with a code that scripts can match.";
