@@ -11,11 +11,9 @@ use futures::FutureExt as _;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use quorate_core::model::{Author, Error, ErrorCode, Revision, StoreId};
-use quorate_raft::MemberChange;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::security::{KeyEntry, Keyring, Scope, generate_cluster_secret};
 use quorate_service::{Call, Services, StalenessBound, with_author};
-use quorate_state_machine::FeatureLevel;
 
 use crate::client::{Answer, Clients, call};
 use crate::faults::Faults;
@@ -162,18 +160,6 @@ impl World {
     /// `None` if the run has ended early, with a violation.
     pub fn try_cluster_keys(&mut self, clients: &Clients) -> Option<()> {
         let clients = Clients { deadline: DEADLINE + 2 * CEILING, ..clients.clone() };
-        let (replica, raising) = (self.nodes[0].replica()?, clients.clone());
-        self.run_client(async move {
-            while replica.settings().level < FeatureLevel::CLUSTER_KEYS {
-                let replica = Arc::clone(&replica);
-                let raise = async move {
-                    let change = MemberChange::RaiseLevel { to: FeatureLevel::CLUSTER_KEYS };
-                    Ok(Answer::Enforced(replica.members().change_members(change, monotonic() + DEADLINE).await.is_ok()))
-                };
-                raising.ask(1, Box::new(move |_| raise.boxed())).await;
-                tokio::time::sleep(PAUSE).await;
-            }
-        })?;
         let keyrings = Keyrings::default();
         let work = |number: usize| {
             let (clients, keyrings) = (clients.clone(), keyrings.clone());

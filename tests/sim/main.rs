@@ -20,6 +20,7 @@ mod cluster_keys;
 mod disk;
 mod enforcement_points;
 mod faults;
+mod feature_levels;
 mod history;
 mod invariants;
 mod links;

@@ -12,7 +12,6 @@ use futures::future::join_all;
 use quorate_core::model::NodeId;
 use quorate_raft::MemberChange;
 use quorate_runtime::clock::monotonic;
-use quorate_state_machine::FeatureLevel;
 use rand::RngExt as _;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -118,10 +117,7 @@ impl World {
 
     /// Leaves three members, and only one voter if `change` adds a voter. `ids` has the id of each host's node.
     fn shrink_for(&mut self, change: Change, ids: &[NodeId]) -> Option<()> {
-        let mut requests = vec![
-            MemberChange::RaiseLevel { to: FeatureLevel::OLDEST_SERVED },
-            MemberChange::TransferLeader { to: Some(ids[FIRST - 1]) },
-        ];
+        let mut requests = vec![MemberChange::TransferLeader { to: Some(ids[FIRST - 1]) }];
         requests.extend(ids[LAGGING..].iter().map(|&node_id| MemberChange::Remove { node_id }));
         if matches!(change, Change::Join | Change::Promote) {
             requests.extend([HEALTHY, LAGGING].map(|host| MemberChange::Demote { node_id: ids[host - 1] }));

@@ -18,6 +18,7 @@ use tokio::task::JoinHandle;
 use crate::client::{Clients, StoreActivity};
 use crate::enforcement_points::EnforcedIndex;
 use crate::faults::Faults;
+use crate::feature_levels::level_of;
 use crate::history::{Mode, Op, OperationResult, WallClocks};
 use crate::invariants::{
     clock_jumps, exactly_once, expiration_grace, fences, linearizable_answers, monotonic_zookies, no_new_enemy,
@@ -37,9 +38,7 @@ use crate::trace::{Trace, Tracing};
 const FAULTS_MS: u64 = 8_000;
 /// How long forming a cluster, and recovering from all faults, may take.
 const FORMING_MS: u64 = 60_000;
-const RECOVERY_MS: u64 = 60_000;
-/// How long the faults around the raise of the feature level last. A quarter of that is before its first attempt.
-const RAISE_FAULTS_MS: u64 = 3_000;
+pub const RECOVERY_MS: u64 = 60_000;
 /// How long the nodes get to have the same log, before their disks are slowed down.
 const SETTLING_MS: u64 = 2_000;
 /// How long after a fault its failed probes can make a voter take over: their window of 12 seconds, and the takeover's patience.
@@ -107,7 +106,7 @@ pub fn run(seed: u64, dir: &Path, tracing: Tracing) -> Outcome {
         net.count("clusters that formed by themselves", 1);
         world.nodes.iter_mut().for_each(|node| node.list_voters(1..=voters));
     }
-    world.run(scenario, mode, settings.old_until);
+    world.run(scenario, mode, level_of(seed), settings.old_until);
     world.outcome()
 }
 
@@ -184,7 +183,7 @@ impl World {
         self.net.observe(|observer| observer.violation("liveness", format!("{what}: {}", states.join("; "))));
     }
 
-    fn run(&mut self, scenario: Option<Scenario>, mode: RunMode, old_until: u64) {
+    fn run(&mut self, scenario: Option<Scenario>, mode: RunMode, level: FeatureLevel, old_until: u64) {
         if mode != RunMode::Safety {
             self.assign_regions();
         }
@@ -195,10 +194,10 @@ impl World {
         if !self.until(FORMING_MS, &mut None, |world| world.nodes.iter().all(Node::has_joined)) {
             return self.stuck("the cluster was not formed");
         }
-        if !self.raise_level(old_until) {
+        let clients = Clients::new(self.net.clone(), self.nodes.len());
+        if !self.raise_level(level, old_until, &clients) {
             return self.stuck("the feature level was not raised");
         }
-        let clients = Clients::new(self.net.clone(), self.nodes.len());
         let writer = clients.clone();
         let schema = self.clients.spawn(async move { writer.begin().await });
         if !self.until(FORMING_MS, &mut None, |_| schema.is_finished()) {
@@ -225,21 +224,6 @@ impl World {
             self.work_under_faults(clients, first, true);
         }
         self.verify_local_reads(&registers);
-    }
-
-    /// Returns whether all nodes reach the level at which they serve. A raise that is still to come happens under faults.
-    fn raise_level(&mut self, old_until: u64) -> bool {
-        if self.net.now() < old_until {
-            self.until((old_until - self.net.now()).saturating_sub(RAISE_FAULTS_MS / 4), &mut None, |_| false);
-            self.net.count("raises of the feature level under faults", 1);
-            let mut faults = Some(Faults::during_raise(self.net.clone()));
-            self.until(RAISE_FAULTS_MS, &mut faults, |_| false);
-            if let Some(mut faults) = faults {
-                faults.heal(&mut self.nodes);
-            }
-        }
-        let serves = |node: &Node| node.replica().is_some_and(|it| it.settings().level >= FeatureLevel::OLDEST_SERVED);
-        self.until(RECOVERY_MS, &mut None, |world| world.nodes.iter().all(serves))
     }
 
     /// Starts all clients and the faults, heals the cluster, and checks the results. `first` is the token of the first schema.
