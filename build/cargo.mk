@@ -59,6 +59,6 @@ unit = $(CARGO_TEST) --package $(patsubst quorate-cli,quorate,quorate-$(subst /,
 BINARIES = cargo build --locked $(WITH_PROFILE) --workspace --bin quorate --test tidy
 
 # Cargo hides the warnings of the compiler wrapper `build/rocksdb/c++`. Show this one, since it explains 15 more minutes of build.
-SLOW = @ls -t "$(CARGO_TARGET_DIR)"/*/build/librocksdb-sys-*/output "$(CARGO_TARGET_DIR)"/*/dist/build/librocksdb-sys-*/output \
+SLOW = @ls -t "$(CARGO_TARGET_DIR)"/*/build/librocksdb-sys/*/run/stdout "$(CARGO_TARGET_DIR)"/*/dist/build/librocksdb-sys/*/run/stdout \
 	2>/dev/null | head -n 1 | tr '\n' '\0' | xargs -0 \
 	sed -n 's/^cargo::*warning=\(RocksDB is compiled file by file\)/warning: \1/p' >&2

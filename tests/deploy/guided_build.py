@@ -79,7 +79,7 @@ class Checkout:
 
     def is_guided(self) -> bool:
         """Whether the compiler read a profile for the binary, by Cargo's list of its inputs."""
-        lists = self.root.glob("target/*/dist/deps/quorate-*.d")
+        lists = self.root.glob("target/*/dist/build/quorate/*/out/quorate.d")
         [inputs] = [file for file in lists if self.binary.samefile(file.with_suffix(""))]
         is_guided = ".profdata" in inputs.read_text()
         assert self.profile.exists() == is_guided and "__llvm_profile" not in succeed("nm", str(self.binary))
