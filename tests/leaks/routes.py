@@ -54,7 +54,7 @@ class Route:
 
     @property
     def is_endless(self) -> bool:
-        return bool(re.search("/(Watch|Follow)$|watch", self.target))
+        return bool(re.search("/(Watch|WatchStore|Follow)$|watch", self.target))
 
     def __str__(self) -> str:
         return f"{self.label} {self.target}"
