@@ -310,7 +310,8 @@ fn to_original(store: &wire::Store, without_later_suspensions: bool) -> Result<O
         let message = format!("`move_peer` in `original` has more than {WRITER_BYTES} bytes");
         return Err(Error::new(ErrorCode::InvalidArgument, message));
     }
-    Ok(OriginalStore { ulid, name: to_name(&store.name)?, origin, seal, without_later_suspensions })
+    let created_at = Revision::new(store.created_at);
+    Ok(OriginalStore { ulid, created_at, name: to_name(&store.name)?, origin, seal, without_later_suspensions })
 }
 
 fn from_missing(MissingSuspensions { copy, subjects }: MissingSuspensions) -> wire::DeletedStoreCopy {

@@ -123,10 +123,7 @@ pub(super) fn note_next_steps(data_dir: &Path, access: AccessArgs) {
     if let Some(advice) = file_permissions::advice(data_dir) {
         note(advice);
     }
-    note(
-        "start it. On every other machine, move the data directory away, and join the node with an empty one: `quorate \
-         cluster join`",
-    );
+    note("start it. Each further member of the new cluster joins with an empty data directory: `quorate cluster join`");
     if !access.open {
         note(
             "the cluster starts closed to applications: repeat the lost revocations, and then run `quorate cluster open`",

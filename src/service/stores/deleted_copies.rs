@@ -3,6 +3,7 @@
 //! While the original exists, it says who is suspended today, and the suspensions of its copies are only reported. Once the
 //! original is deleted, a copy may have served in its place. The restored store then inherits the suspensions that were made in
 //! that copy. It does not inherit those that the copy got from its own restore, since they may have ended at the original.
+//! A later store with the original's id, as after a move away and back, is the original's successor: all its suspensions count.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -108,10 +109,11 @@ fn compare(views: &dyn ViewSource, original: &OriginalStore, restored: StoreId) 
         let Some(DeletedStore { record, .. }) = DeletedStore::read(state, id, &mut history)? else { continue };
         let filled = RestoredStore::read(state, id)?;
         let is_copy = filled.is_some_and(|it| it.origin == original.origin) || record.name == original.name;
-        if !is_copy || record.ulid <= original.ulid {
+        let is_successor = record.ulid == original.ulid && record.created_at > original.created_at;
+        if !(is_successor || is_copy && record.ulid > original.ulid) {
             continue;
         }
-        let completed_at = filled.map_or(Revision::ZERO, |it| it.completed_at);
+        let completed_at = filled.filter(|_| !is_successor).map_or(Revision::ZERO, |it| it.completed_at);
         let mut subjects = BTreeSet::new();
         for old in history.of_scope(SuspensionScope::Store(id)).filter(|old| is_missing(old)) {
             if is_original_deleted && old.from > completed_at {

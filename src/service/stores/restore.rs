@@ -29,6 +29,8 @@ use crate::backend::ReadContext;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OriginalStore {
     pub ulid: StoreUlid,
+    /// Tells it from other stores with its id: a store keeps its id when it moves away and back.
+    pub created_at: Revision,
     pub name: StoreName,
     /// Its own origin if it is a restored store, else its id.
     pub origin: StoreUlid,

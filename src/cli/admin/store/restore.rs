@@ -289,16 +289,22 @@ async fn fill(
         running.read(async |node| node.stores().set_store_limit(request.clone()).await).await?;
     }
     let today = find(&running, &original.store.id).await?;
-    let mut newest = today.clone().unwrap_or_else(|| original.store.clone());
-    if today.is_none() {
-        // It is deleted. A backup that has the deletion knows who was suspended then.
+    let own = running.read(async |node| node.backups().list_backups(ListBackupsRequest {}).await).await?;
+    let lineage = format!("{:016x}", original.backup.lineage);
+    // The indexes of any other cluster mean nothing here.
+    let shares_log = lineage == own.lineage || own.ancestors.contains(&lineage);
+    // A store with the original's id may be a later one, whose move here has not copied the suspensions yet.
+    let is_original = |store: &Store| shares_log && store.created_at == original.store.created_at;
+    let complete = today.clone().filter(|store| is_original(store) || store.state() != StoreState::Receiving);
+    let mut newest = complete.clone().unwrap_or_else(|| original.store.clone());
+    if complete.as_ref().is_none_or(|store| shares_log && !is_original(store)) {
+        // The original is deleted. A backup that has the deletion knows who was suspended then.
         let unknown = match original.open_last(cluster, args).await {
             Ok(last) => {
-                newest = last.store.clone();
+                newest = complete.unwrap_or_else(|| last.store.clone());
                 if !Mutant::RestoredStoreForgetsLast.is_on() {
                     copy_restrictions(&last.connection, &target, copy).await?;
                 }
-                let own = running.read(async |node| node.backups().list_backups(ListBackupsRequest {}).await).await?;
                 let has_deletion =
                     if Mutant::RestoreNeedsNoDeletion.is_on() { true } else { last.backup.server.has_deletion };
                 if !has_deletion {

@@ -147,6 +147,7 @@ async fn a_store_that_has_moved_away_and_back_is_restored_with_its_last_suspensi
     shipper.says("wrote the full backup").await;
     a_day(&cluster, &single, "spicedb").await;
     let move_to = |to: &Cluster| format!("store move acme --to {} --switch true --yes", to.nodes[0].client_address);
+    let before_the_moves = now().await;
     done(&cluster, &move_to(&other)).await;
     done(&cluster, "store delete acme --yes").await;
     done(&other, &move_to(&cluster)).await;
@@ -168,6 +169,25 @@ async fn a_store_that_has_moved_away_and_back_is_restored_with_its_last_suspensi
         assert_eq!(done(&cluster, &restore(from, name)).await.json()["sealed"], false, "{name}");
         assert_eq!(viewers(&cluster, name).await, ["max", "late"], "{name}");
     }
+    let earlier = format!("store restore acme --from {} --at {before_the_moves} --as first", single.address);
+    done(&cluster, &earlier).await;
+    done(&cluster, "store unseal first --force").await;
+    assert_eq!(viewers(&cluster, "first").await, ["max", "late"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_later_store_with_the_same_id_does_not_stand_for_the_deleted_one() {
+    let (cluster, other) = (Cluster::form(1).await, Cluster::form(1).await);
+    let place = Place::directory();
+    let noon = a_day(&cluster, &place, "spicedb").await;
+    let move_to = |to: &Cluster| format!("store move acme --to {} --switch true --yes", to.nodes[0].client_address);
+    done(&cluster, &move_to(&other)).await;
+    done(&cluster, "store delete acme --yes").await;
+    done(&other, "subject resume user:eve --store acme").await;
+    done(&other, &move_to(&cluster)).await;
+    done(&cluster, &format!("backup create --to {}", place.address)).await;
+    // Only the deleted store has Eve's suspension.
+    assert_eq!(restore(&cluster, &place, &noon, "beside").await["sealed"], false);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
