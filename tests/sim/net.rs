@@ -429,7 +429,7 @@ impl Net {
         packets
     }
 
-    /// Notes a crash of `node`: messages to it are lost, and its callers get an error, or nothing.
+    /// Notes a crash of `node`: messages to it are lost. Its callers get an error, or else only nodes notice, by their keepalive.
     pub fn crashed(&self, node: usize) {
         let mut inner = self.inner.lock();
         let gone: Vec<_> =
@@ -441,10 +441,13 @@ impl Net {
         let waiting: Vec<_> =
             inner.calls.iter().filter(|(_, call)| call.to == node).map(|(id, c)| (*id, c.from)).collect();
         for (call, from) in waiting {
+            let packet = Packet::Answer { call, answer: Answered::Broken { sent: true } };
             if inner.rng.random_bool(0.7) {
                 let at = inner.arrival(node, from);
-                let packet = Packet::Answer { call, answer: Answered::Broken { sent: true } };
                 inner.enqueue(at, Delivery { from: node, to: from, packet });
+            } else if from != CLIENTS {
+                let at = inner.now + KEEPALIVE_MS;
+                inner.enqueue(at, Delivery { from, to: from, packet });
             }
         }
         inner.calls.retain(|_, call| call.from != node);
